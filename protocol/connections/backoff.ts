@@ -21,8 +21,8 @@ export class Backoff {
   readonly #entries = new BoundedMap<string, Entry>(BACKOFF_PEERS_MAX)
 
   /**
-   * Records a failure, which doubles the delay before the next attempt. The delay is reset once the peer could have been retried for
-   * `AVOID_MS`.
+   * Records a failure, which doubles the delay before the next attempt. The delay is reset if `AVOID_MS` passes after the end of the
+   * backoff without another failure.
    */
   failed(peer: string, nowMs: number): void {
     if (this.isAvoided(peer, nowMs)) return

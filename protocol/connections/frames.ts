@@ -6,8 +6,8 @@ import { SESSION_BYTES } from '../core/wire/frame-registry.ts'
 import { INTRODUCTIONS_MAX } from './limits.ts'
 
 /**
- * Returns the key under which the machines track an endpoint. It includes both ids, so a peer that claims another's connection id gets a
- * different key.
+ * Returns the key under which the machines track an endpoint. The key includes both the peer id and the connection id, so a peer that
+ * claims another peer's connection id gets a different key.
  */
 export function keyOf({ id, connectionId }: { readonly id: PeerId; readonly connectionId: string }): string {
   return `${id}/${connectionId}`
@@ -23,7 +23,10 @@ const peer = t.mapped(
   keyOf,
   endpointOf,
 )
-/** `relay` and `signal` stand in for the room frames of the same names. `closed` means that the relay peer cannot reach the other end. */
+/**
+ * `relay` and `signal` carry the same payloads as the room frames with those names. `closed` means that the relay peer cannot reach the
+ * other end.
+ */
 const circuit = { as: t.oneOf('relay', 'signal', 'closed'), peer, bytes: t.rest }
 /** A rate limit, in which 0xffffffff means unlimited. Zero is invalid, because it would stall a stream forever. */
 const kbps = t.mapped(

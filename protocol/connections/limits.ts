@@ -5,8 +5,8 @@ export const ANSWER_WAIT_MS = 5_000
 /** Maximum number of peers in an `introduce` message. A longer list is malformed. */
 export const INTRODUCTIONS_MAX = 12
 /**
- * Bulk streams keep yielding for this long after an unreliable message, which suggests a game or a call. A download limit that a peer sends
- * us expires after the same time.
+ * Bulk streams keep yielding for this long after an unreliable message, because such messages suggest a game or a call. A download limit
+ * that a peer sends us expires after the same time.
  */
 export const LIVE_MS = 5_000
 /**

@@ -1,7 +1,10 @@
 // The settings that an application can change with `configure()`, and their defaults.
 
 export const CHOICES = {
-  /** A `full` peer forwards messages for others, and a `light` peer does not. `auto` is light on phones, in data saver mode and in hidden tabs. */
+  /**
+   * A `full` peer forwards messages for others, and a `light` peer does not. `auto` selects `light` on phones, in data saver mode and in
+   * hidden tabs.
+   */
   mode: ['auto', 'full', 'light'],
   /** Whether a full peer also relays traffic between two neighbours that have no other path to each other. */
   relay: ['on', 'off'],
@@ -14,7 +17,7 @@ export const RATES = {
   /** The upload limits apply to all outgoing streams, and to the messages of features such as topics. */
   uploadKbps: Number.POSITIVE_INFINITY,
   peerUploadKbps: Number.POSITIVE_INFINITY,
-  /** The download limits apply to incoming streams. They are sent to the other peers, who are expected to respect them. */
+  /** The download limits apply to incoming streams. These limits are sent to the other peers, who are expected to respect them. */
   downloadKbps: Number.POSITIVE_INFINITY,
   peerDownloadKbps: Number.POSITIVE_INFINITY,
   /** Limits for the messages that this client forwards for others. Messages over the limit are dropped. */
@@ -23,7 +26,9 @@ export const RATES = {
 }
 
 export const NUMBERS = {
-  /** The burst size, expressed as a duration. After an idle period, a sender may send this much time's worth of data at once. */
+  /**
+   * The burst size, expressed as a duration. After an idle period, a sender may send at once as much data as its rate allows in this time.
+   */
   burstMs: 1_000,
   /**
    * Number of links that each feature is guaranteed even in a full pool. It is also the number of links that a light peer opens in each
@@ -39,7 +44,7 @@ export const NUMBERS = {
   connectTimeoutMs: 18_000,
   /** A link that neither side holds or uses is closed after this time. */
   idleMs: 60_000,
-  /** A peer is suspected after `suspectMs` of silence, and its link has failed after `failMs`. */
+  /** A link is suspected of having failed after `suspectMs` of silence from the peer, and counts as failed after `failMs`. */
   suspectMs: 5_000,
   failMs: 15_000,
   /** The target number of neighbours in an overlay. Half of them are chosen for low latency, and the other half at random. */

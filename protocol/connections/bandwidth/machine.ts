@@ -4,8 +4,8 @@
 //
 // Invariants
 // 1. Each request to send is answered by exactly one `grant` effect.
-// 2. A message is refused only if it is forwarded for another peer or the queue is full. A refused message does not count towards any
-//    limit.
+// 2. A message can be refused in only two cases: if we are forwarding it for another peer, or if the queue is full. A refused message does
+//    not count towards any limit.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { type Priority, PriorityQueue } from '../../core/base/priority-queue.ts'
@@ -101,7 +101,7 @@ class PeerState {
   batchUntilMs = 0
   receivedAtMs = Number.NEGATIVE_INFINITY
   limitSentAtMs = Number.NEGATIVE_INFINITY
-  /** The most recently measured throughput of our streams. It is undefined until they have transferred data for one second. */
+  /** The most recently measured throughput of our streams. It is undefined until the streams have transferred data for one second. */
   measuredKbps: number | undefined
   #sample: { readonly fromMs: number; lastMs: number; bytes: number } | undefined
 
@@ -150,7 +150,7 @@ class Shares {
       served: 0,
     }),
   )
-  /** When an idle share becomes active, its `served` count is raised to this value, so that it gains no advantage from having been idle. */
+  /** When an idle share becomes active, its `served` count is raised to this value, so that idling gives the share no advantage. */
   #level = 0
 
   constructor(settings: ConnectionSettings) {
@@ -165,8 +165,8 @@ class Shares {
   get readyAtMs(): number {
     const { uploadKbps, burstMs } = this.#settings
     const ownMs = Math.min(...this.#queues.map((queue) => this.#readyAtMs(queue)))
-    // A request may be sent as soon as the upload bucket has any tokens, whatever its size. Otherwise, small requests would always overtake
-    // large ones.
+    // A request of any size may be sent as soon as the upload bucket has some tokens. If each request had to wait for all of its tokens,
+    // small requests would always overtake large ones.
     return Math.max(ownMs, this.#upload.readyAtMs(0, uploadKbps, burstMs))
   }
 
@@ -237,14 +237,17 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     return atMs === UNLIMITED ? undefined : Math.ceil(atMs)
   }
 
-  /** Returns false if no limit applies to a stream, which can then bypass this machine. */
+  /** Returns false if no limit applies to a stream. Such a stream can bypass this machine. */
   limitsStream(peer: string, share: Request['share'], nowMs: number): boolean {
     const { uploadKbps, peerUploadKbps } = this.#config.settings
     const requestedKbps = this.#limitOf(peer, nowMs)?.kbps ?? UNLIMITED
     return Math.min(uploadKbps, peerUploadKbps, requestedKbps) < UNLIMITED || this.#yields(peer, share, nowMs)
   }
 
-  /** The most recently measured throughput of our streams to the peer. It is undefined until they have transferred data for one second. */
+  /**
+   * The most recently measured throughput of our streams to the peer. It is undefined until the streams have transferred data for one
+   * second.
+   */
   measuredKbps(peer: string): number | undefined {
     return this.#states.get(peer)?.measuredKbps
   }
@@ -312,7 +315,10 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     this.#delay(request, Math.max(atMs, state.batchUntilMs))
   }
 
-  /** Charges forwarded bytes to both the total and the per-peer bucket. Returns false, and charges nothing, if either is empty. */
+  /**
+   * Charges forwarded bytes to both the total and the per-peer bucket. Returns false, and charges nothing, if either bucket has too few
+   * tokens.
+   */
   #mayForward(state: PeerState, bytes: number): boolean {
     const { forwardKbps, peerForwardKbps, burstMs } = this.#config.settings
     this.#adapt()

@@ -14,14 +14,11 @@ const JITTER_PROBES = 16
 const START_KBPS = 200
 /** The minimum rate, so that a file still makes progress while a call saturates the link. */
 const FLOOR_KBPS = 32
-/**
- * The fraction by which the rate grows after each probe. It grows more slowly when it is near the rate at which the link was last
- * congested.
- */
+/** The fraction by which the rate grows after each probe. Growth is slower near the rate at which the link was last congested. */
 const GROWTH = { near: 0.007, far: 0.05 }
 /**
- * The minimum step of the slower growth. A busy page can be mistaken for congestion, and with smaller steps the rate would take seconds to
- * recover.
+ * The minimum increase per probe while the rate is growing slowly. A busy page can be mistaken for congestion, and with smaller steps the
+ * rate would take seconds to recover.
  */
 const STEP_KBPS_MIN = 10
 /**
@@ -31,9 +28,12 @@ const STEP_KBPS_MIN = 10
 const NEAR = { from: 0.85, to: 1.3 }
 /** After congestion, the rate is set far enough below the link's capacity that the queued packets drain within this time. */
 const DRAIN_MS = 500
-/** While the response to a probe is overdue, the rate is halved at this interval. That happens when a call starts on a congested link. */
+/**
+ * While the response to a probe is overdue, the rate is halved at this interval. Probes become overdue, for example, when a call starts on
+ * a congested link.
+ */
 const OVERDUE_MS = 150
-/** Timers can fire late, so a sender may catch up by sending this much time's worth of data at once. */
+/** Timers can fire late, so a sender may catch up with a burst. This is the size of that burst, expressed as a duration. */
 const BURST_MS = 20
 /** The base round-trip time is the minimum over the last one or two periods of this length, because routes change. */
 const BASE_PERIOD_MS = 60_000
@@ -56,7 +56,7 @@ export class Pacer {
   #periodEndsAtMs = 0
   #overdueAtMs = 0
   #jitterMs = 0
-  /** True if a stream has had to wait since the last probe. If not, the current rate is untested and must not grow. */
+  /** True if a stream has had to wait since the last probe. If no stream has waited, the current rate is untested and must not grow. */
   #wasLimiting = false
 
   constructor(roundTripMs = Number.POSITIVE_INFINITY) {
@@ -84,7 +84,7 @@ export class Pacer {
     return true
   }
 
-  /** Handles an answered probe. Only delay beyond the link's jitter counts as congestion, or streams would starve on a noisy link. */
+  /** Handles an answered probe. Only delay beyond the link's jitter counts as congestion, so that streams do not starve on a noisy link. */
   probed(delayMs: number, nowMs: number): void {
     if (!this.#isProbing) return
     this.#isProbing = false

@@ -5,7 +5,8 @@
 // 1. A link that the application uses is never closed.
 // 2. A feature holds a link until it releases the link, or until it receives exactly one `failed` notification.
 // 3. The manager does not reconnect to a peer before that peer's backoff has ended.
-// 4. An unresponsive link is reported as `failed` only once per attempt, so a feature can hold it again right away without causing a loop.
+// 4. An unresponsive link is reported as `failed` only once per attempt. A feature can therefore hold the link again right away without
+//    causing a loop.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
@@ -56,7 +57,7 @@ interface Entry {
   readonly holders: Set<string>
   /** An entry is `waiting` while the pool is full or its peer is in backoff. */
   state: 'waiting' | 'connecting' | 'up' | 'suspected'
-  /** When the attempt began or, once the link is open, when we last received something from the peer. */
+  /** When the connection attempt began. Once the link is open, this is when we last received something from the peer. */
   sinceMs: number
   openedAtMs: number
   idleSinceMs: number | undefined
@@ -149,8 +150,8 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     const { connectTimeoutMs, suspectMs, failMs } = this.#config.settings
     entry.isUsed = report?.isUsed ?? entry.isUsed
     const silentMs = report?.isUp === true ? this.#nowMs - report.receivedAtMs : NEVER
-    // If the application is using a link that has failed, the link stays open and is reported again, still without traffic. Until the peer
-    // responds, we treat such a link as a new connection attempt (invariant 4).
+    // If the application is using a link that has failed, the link stays open, and the host keeps listing it although nothing arrives on
+    // it. Until the peer responds, we treat such a link as a new connection attempt (invariant 4).
     if (report !== undefined && silentMs < Math.min(failMs, isOpen(entry.state) ? NEVER : suspectMs)) {
       const state = silentMs >= suspectMs ? 'suspected' : 'up'
       entry.sinceMs = report.receivedAtMs
@@ -171,7 +172,8 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
 
   /**
    * A full pool accepts an incoming link and evicts an older one. If honest peers refused links whenever their pool was full, new peers
-   * would end up connected only to attackers, who never refuse. Connection attempts do not count towards the limit, because they may fail.
+   * would end up connected only to attackers, who never refuse a link. Connection attempts do not count towards the limit, because they may
+   * fail.
    */
   #evict(): void {
     for (let open = this.#counted; open.length > this.linksMax; open = this.#counted) {
@@ -181,7 +183,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     }
   }
 
-  /** Links that nobody holds are evicted first. If all links are held, the feature that holds the most has to release one. */
+  /** Links that nobody holds are evicted first. If all links are held, the feature that holds the most links has to release one. */
   #leastUseful(entries: readonly Entry[]): Entry | undefined {
     const unheld = entries.filter(({ holders }) => holders.size === 0)
     if (unheld.length > 0) return unheld.find(({ isHeldByPeer }) => !isHeldByPeer) ?? unheld[0]

@@ -48,8 +48,8 @@ export class Candidates {
 
   /** Returns a member whose expected score is clearly higher than that of the given near neighbour. */
   betterThan(neighbour: Neighbour, nowMs: number): Candidate | undefined {
-    // Besides the distance, a round trip includes the delay of each peer's local network. We estimate that delay as the lowest among our
-    // neighbours.
+    // Besides the distance, a round trip includes the delay of each peer's local network. To estimate that delay, we subtract the distance
+    // from each neighbour's round-trip time, and take the lowest result.
     const accessMs = Math.min(
       ...this.#slots.joined.map(
         ({ member, roundTripMs = SCORE_ROUND_TRIP_MS }) => roundTripMs - this.#distanceMs(member),
@@ -63,8 +63,8 @@ export class Candidates {
   }
 
   /**
-   * An introduced peer that is not in our roster is assumed to be in its introducer's network. The per-network limit then keeps one
-   * neighbour from filling all our slots.
+   * If an introduced peer is not in our roster, we assume that it is in the same network as the neighbour that introduced it. The
+   * per-network limit then keeps one neighbour from filling all our slots with the peers that it introduces.
    */
   introducedBy(through: string | undefined, peer: string, nowMs: number): Member | undefined {
     const introducer = through === undefined ? undefined : this.#slots.taken.get(through)

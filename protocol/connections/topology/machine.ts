@@ -1,9 +1,9 @@
 // Chooses the neighbours of one peer in one overlay. The peer has slots for near, random and supernode links (slots.ts). To fill a slot,
-// it picks a candidate (candidates.ts), holds a link to it, and sends `graft`, which the candidate answers with `accept` or `prune`.
-// Periodic rounds retry empty slots, replace slow near links and rotate old random links. See ../README.md.
+// the peer picks a candidate (candidates.ts), holds a link to that candidate, and sends `graft`. The candidate answers with `accept` or
+// `prune`. Periodic rounds retry empty slots, replace slow near links and rotate old random links. See ../README.md.
 //
 // Invariants
-// 1. Two peers are neighbours only while both agree.
+// 1. Two peers remain neighbours only as long as neither has pruned the other.
 // 2. Each `hold` effect is eventually followed by exactly one `release` effect for the same peer.
 // 3. A neighbour that is being replaced is pruned only after its replacement has accepted.
 
@@ -92,11 +92,11 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #rotateAtMs = NEVER
   /** The number of candidates that have refused us or failed to connect since the last round. */
   #refusals = 0
-  /** While the peer has temporarily joined another group, the deadline for that group's roster to arrive. */
+  /** The deadline for the roster of a group that this peer has joined temporarily. It is undefined if there is no such group. */
   #rosterDeadlineMs: number | undefined
   #mayJoinTemporary = true
   #nextPeerRequestAtMs = 0
-  /** The near neighbour for which the last round found a better peer. */
+  /** The near neighbour for which the last round found a better replacement. */
   #outscored: Neighbour | undefined
   /** The random neighbour that will be pruned once its replacement has joined. */
   #rotating: Neighbour | undefined
@@ -128,7 +128,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     return atMs === NEVER ? undefined : atMs
   }
 
-  /** Returns the neighbour whose link the connection pool should evict, out of the given peers. */
+  /** Out of the given peers, returns the neighbour whose link the connection pool should evict. */
   leastUseful(peers: readonly string[]): string | undefined {
     const neighbours = peers.flatMap((peer) => this.#slots.taken.get(peer) ?? [])
     return this.#slots.leastUseful(neighbours, this.#nowMs)?.member.peer

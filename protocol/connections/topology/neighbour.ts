@@ -28,7 +28,7 @@ export class Neighbour {
   /** When the current state began. */
   sinceMs: number
   roundTripMs: number | undefined
-  /** The neighbour that this one replaces, and that is pruned once this one has accepted. */
+  /** The neighbour that this peer replaces. The old neighbour is pruned once this peer has accepted our `graft`. */
   replaces: string | undefined
   forged = 0
   /** Set while the neighbour delivers too few of the messages that it advertises. */

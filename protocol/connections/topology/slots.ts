@@ -10,8 +10,8 @@ import type { Member, Role, Shape, Slot } from './types.ts'
 /** The target number of neighbours outside a browser. */
 export const SERVER_DEGREE = 14
 /**
- * Maximum number of light peers, such as phones, that are accepted as neighbours. They do not count towards `DEGREE_MAX`, because they can
- * outnumber the relay peers.
+ * Maximum number of light peers, such as phones, that are accepted as neighbours. Light peers do not count towards `DEGREE_MAX`, because an
+ * overlay can have more light peers than relay peers.
  */
 const LIGHT_LINKS_MAX = 8
 /** Number of random neighbours that a peer always chooses itself, so that attackers cannot occupy all of its slots by connecting first. */
@@ -20,8 +20,8 @@ export const CHOSEN_LINKS = 2
 export const PER_NETWORK_MAX = 2
 export const SUPER_DEGREE_MAX = 20
 /**
- * The fractions of a group that become supernodes and hubs. The reachable relay peers that joined first are supernodes, and the next ones
- * are hubs.
+ * The fractions of a group that become supernodes and hubs. Reachable relay peers are ranked by join time. The oldest become supernodes,
+ * and the next oldest become hubs.
  */
 const SUPER_FRACTION = 0.1
 const HUB_FRACTION = 0.2
@@ -147,8 +147,8 @@ export class Slots {
   }
 
   /**
-   * Returns a neighbour to prune if there are too many. That can happen after a change of shape or role, or after accepting peers that had
-   * too few neighbours.
+   * Returns a neighbour to prune if there are too many. A surplus can arise after a change of shape or role, or after we have accepted
+   * peers that had too few neighbours.
    */
   surplus(nowMs: number): Neighbour | undefined {
     if (this.shape === 'complete') return undefined

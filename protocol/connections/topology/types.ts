@@ -31,8 +31,8 @@ export interface TopologyConfig {
   readonly random: Random
   readonly settings: ConnectionSettings
   /**
-   * Returns the latest round-trip time to a neighbour. Without this function, the machine uses the time that was measured when the link
-   * opened.
+   * Returns the latest round-trip time to a neighbour. Without this function, the machine uses the round-trip time that was measured when
+   * the link opened.
    */
   readonly roundTripOf?: (peer: string) => number | undefined
 }

@@ -1,4 +1,4 @@
-// Describes what an application allows a user to do, and checks requests against that. Both tokens and the `authorize`
+// Describes what an application allows a user to do, and checks requests against those permissions. Both tokens and the `authorize`
 // hook produce an `Access`.
 
 export const RIGHTS = ['join', 'send', 'presence', 'mail', 'dht'] as const
@@ -30,7 +30,10 @@ export interface Access {
 export const TOKEN_AUDIENCE = 'waypost'
 /** HS256 needs a key of 256 bits (RFC 7518, section 3.2). */
 export const TOKEN_SECRET_LENGTH_MIN = 32
-/** Maximum length of a token. A client's first request carries both its token and its pass request, within 16 KiB of headers. */
+/**
+ * Maximum length of a token. A client's first request carries both its token and its pass request, and the two must fit into 16 KiB of
+ * headers.
+ */
 export const TOKEN_LENGTH_MAX = 4_096
 /**
  * The size limit for `userId` and `claims` as JSON. It is small because a joining peer receives this data for each of up to 1,000 members.

@@ -1,4 +1,4 @@
-// On a closed edge, a socket stays open only as long as its lease, which the client must keep renewing. The Worker
+// On a closed edge, a socket stays open only while its lease is valid, so the client must keep renewing the lease. The Worker
 // grants a lease after checking the user's access.
 
 import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
@@ -24,7 +24,8 @@ export interface Lease {
 }
 
 /**
- * Maximum time before a token is verified again. The limit is needed because its signing key may have been removed from `TOKEN_JWKS_URL`.
+ * Maximum time before a token is verified again. The limit is needed because the token's signing key may have been removed from
+ * `TOKEN_JWKS_URL`.
  */
 const TOKEN_LEASE_MAX_MS = 600_000
 

@@ -3,9 +3,8 @@
 //
 //   time 4 ‖ scope 1 ‖ bits 1 ‖ count 1 ‖ 0 ‖ salt 4 ‖ resource tag 4 ‖ HMAC(daily key, these 16 ‖ resource)[0..16)
 //
-// The time is in seconds, and selects the daily key of the MAC, so a challenge issued before midnight stays valid after
-// it. The tag holds the first bytes of the resource, which lets the edge reject a challenge for another resource
-// without computing a hash.
+// The time is in seconds. It selects the daily key of the MAC, so a challenge issued before midnight can still be verified the next day.
+// The tag holds the first bytes of the resource, which lets the edge reject a challenge for another resource without computing a hash.
 
 import { equalBytes, Reader, Writer } from '../base/bytes.ts'
 import { equalMacs, type Hash } from '../crypto/suite.ts'
@@ -35,7 +34,7 @@ type Scope = (typeof SCOPE)[keyof typeof SCOPE]
 export const ADMISSION_REFUSALS = [
   'malformed', // the bytes do not have the expected layout
   'foreign', // made for another use, origin, network or resource
-  'expired', // too old, too far in the future, or this address now needs a proof of work
+  'expired', // too old, too far in the future, or this address now requires a proof of work
   'forged', // not signed by this edge, or modified since
   'spent', // the challenge has been submitted too often
   'wrong-proof-of-work', // the proof is invalid, or was made for another peer

@@ -63,7 +63,10 @@ export interface PassSecrets {
   readonly PASS_SECRET_PREVIOUS?: string
 }
 
-/** Rejects with a RangeError if a secret is invalid. The error names the setting but omits its value, which may be almost correct. */
+/**
+ * Rejects with a RangeError if a secret is invalid. The error names the setting but omits its value, because an invalid value may differ
+ * only slightly from a real secret.
+ */
 export async function keyRing(hash: Hash, settings: PassSecrets): Promise<KeyRing> {
   const current = await edgeKeys(hash, requiredSecret('PASS_SECRET', settings.PASS_SECRET))
   const previous = optionalSecret('PASS_SECRET_PREVIOUS', settings.PASS_SECRET_PREVIOUS)

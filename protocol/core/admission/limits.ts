@@ -1,7 +1,8 @@
 // Limits of admission: how much work a pass costs, and how long challenges and passes last.
 
 /**
- * How long a client has to solve a challenge. This is enough for a slow phone that sleeps while solving. Older challenges are `expired`.
+ * How long a client has to solve a challenge. This is enough for a slow phone, even if it sleeps for part of that time. Older challenges
+ * are `expired`.
  */
 export const CHALLENGE_LIFETIME_MS = 600_000
 
@@ -18,18 +19,21 @@ export const PROOF_OF_WORK_PUZZLES = 16
 /** The default number of leading zero bits per puzzle. That makes 2^20 hashes in total, or about a second on one browser thread. */
 export const PROOF_OF_WORK_BITS = 16
 /**
- * The maximum difficulty is 64 times the default work, which takes a browser about a minute. Anything harder would lock out users without
- * stopping a native solver.
+ * The maximum difficulty requires 64 times as much work as the default, or about a minute in a browser. Anything harder would lock out
+ * users without stopping a native solver.
  */
 export const PROOF_OF_WORK_BITS_MAX = 22
 
-/** Above this number of passes per second in one isolate, every client needs a proof of work. An ordinary traffic spike stays below it. */
+/**
+ * Above this number of passes per second in one isolate, every client needs a proof of work. An ordinary traffic spike stays below this
+ * rate.
+ */
 export const PASSES_PER_SECOND_CALM = 64
 
 /** The lifetime of a pass, which is also how long a banned peer may still hold a valid one. */
 export const PASS_LIFETIME_MS = 3_600_000
 /**
- * A client requests a new pass from its room when the old one has between this time and half of it left, chosen at random. The jitter
- * keeps clients that joined together from renewing together.
+ * A client requests a new pass from its room before the old one expires. The lead time is chosen at random, between half of this value and
+ * the full value. The jitter keeps clients that joined together from renewing together.
  */
 export const PASS_RENEWAL_MS = 900_000

@@ -24,8 +24,8 @@ import { isValidProofOfWork, proofOfWorkBinding } from './proof-of-work.ts'
  */
 export const CHALLENGE_TRIES_MAX = 4
 /**
- * The size of each of the replay cache's two generations, at about 150 bytes per entry. When the newer one is full, the
- * older one is dropped.
+ * Maximum number of entries in each of the replay cache's two generations. An entry takes about 150 bytes. When the newer generation is
+ * full, the older one is dropped.
  */
 export const SPENT_REMEMBERED_MAX = 8_192
 
@@ -45,7 +45,7 @@ export class ReplayCache {
 
   /**
    * Records one use of a challenge. Call it only after the proof of work has been verified or waived, so that invalid
-   * requests cannot fill the cache. Returns false if the challenge is spent, which can happen while the proof is being
+   * requests cannot fill the cache. Returns false if the challenge is spent. Another request may have spent it while the proof was being
    * verified.
    */
   take(challenge: Uint8Array, nowMs: number, triesMax?: number): boolean {
@@ -87,7 +87,7 @@ export interface IssuedPass {
 export interface PassTerms {
   readonly origin: string
   readonly network: string
-  /** Set if the request is part of a socket upgrade, in which case it can be used only once. */
+  /** Set if the request is part of a socket upgrade. Such a request can be used only once. */
   readonly socket?: Uint8Array | undefined
   /** A challenge with fewer bits counts as expired. The default is 0. */
   readonly bitsMin?: number

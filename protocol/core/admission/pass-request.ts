@@ -25,7 +25,7 @@ export function socketOfRoom(room: string, session: Uint8Array): Uint8Array {
 
 /**
  * Creates a challenge from the current time and random bytes, so that a new client can sign a request without first fetching a challenge.
- * The edge accepts it for a minute, and only while no proof of work is required from this address.
+ * The edge accepts such a challenge for a minute, and only while no proof of work is required from the client's address.
  */
 export function makeClientChallenge(nowMs: number, random: (length: number) => Uint8Array): Challenge {
   const timeS = Math.floor(nowMs / 1_000)

@@ -62,7 +62,7 @@ export async function mintPass(
 
 export interface PassFor {
   readonly network: string
-  /** The peer that must own the pass. Omit it if the pass is the only source of the peer's id. */
+  /** The peer that must own the pass. Omit it if the caller learns the peer's id only from the pass. */
   readonly subject?: Uint8Array | undefined
 }
 

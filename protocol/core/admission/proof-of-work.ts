@@ -45,8 +45,8 @@ export class PassLoad {
 }
 
 /**
- * Returns the hash that binds a proof of work to the challenge's resource and to whoever spends it. Without the
- * spender, a single proof would buy passes for any number of keys.
+ * Returns the hash that binds a proof of work to the challenge's resource and to whoever spends the proof. If the spender were not
+ * included, a single proof would buy passes for any number of keys.
  */
 export function proofOfWorkBinding(
   hash: Hash,

@@ -37,8 +37,8 @@ const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
 /**
  * Encodes a sequence of values. It supports strings, numbers, booleans, null, undefined, bigint, Date, Map, Set, bytes,
- * typed arrays, and plain objects and arrays of these. Anything else throws a TypeError that gives the path to the
- * field, starting with `name`.
+ * typed arrays, and plain objects and arrays of these. For any other value, it throws a TypeError that contains the path to the offending
+ * field. The path starts with `name`.
  */
 export function encodeCbor(values: readonly unknown[], name: string): Uint8Array<ArrayBuffer> {
   return new Encoder(name).encode(values)

@@ -200,7 +200,8 @@ export function prefixed<Value>(byte: number, codec: Codec<Value>): Codec<Value>
 // Compound values
 
 /**
- * A list of up to `max` items. With `count`, the number of items is written first. Without it, the items extend to the end of the input.
+ * A list of up to `max` items. With `count`, the number of items is written first. Without `count`, the items extend to the end of the
+ * input.
  */
 export function list<Item>(
   item: Codec<Item>,

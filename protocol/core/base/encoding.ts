@@ -22,7 +22,7 @@ const VALUES = new Uint8Array(128).fill(NO_VALUE)
 for (let value = 0; value < BASE64URL_ALPHABET.length; value++)
   VALUES[BASE64URL_ALPHABET.charCodeAt(value)] = value
 
-/** Returns undefined unless the text is exactly what `toBase64url` produces, so that every value has only one valid encoding. */
+/** Returns undefined unless the text is exactly what `toBase64url` would produce. Every value therefore has only one valid encoding. */
 export function fromBase64url(text: string): Uint8Array | undefined {
   const bytes = new Uint8Array((text.length * 3) >>> 2)
   let pending = 0

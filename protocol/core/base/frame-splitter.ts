@@ -33,7 +33,9 @@ export class FrameSplitter {
     return this.#received > 0
   }
 
-  /** Yields each frame that the chunk completes, with its header, in a buffer of its own. After an error, discard the splitter. */
+  /**
+   * Yields each frame that the chunk completes, including its header. Each frame has its own buffer. After an error, discard the splitter.
+   */
   *push(chunk: Uint8Array): Generator<Uint8Array<ArrayBuffer>, void> {
     for (let unread = chunk; unread.length > 0; ) {
       const length = this.#length ?? this.#readHeader(unread)
@@ -50,7 +52,9 @@ export class FrameSplitter {
     }
   }
 
-  /** Returns the frame's length once it is known. Until then, the bytes are consumed and buffered as a partial header. */
+  /**
+   * Returns the frame's length once enough of the header has arrived. Until then, the bytes are consumed and buffered as a partial header.
+   */
   #readHeader(unread: Uint8Array): number | undefined {
     const part = unread.subarray(0, this.#header.length - this.#received)
     this.#header.set(part, this.#received)

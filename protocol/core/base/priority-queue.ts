@@ -22,7 +22,7 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
   readonly #paid: Record<Priority, number> = { critical: 0, high: 0, normal: 0, low: 0 }
   /**
    * The total cost of the priority that was served last. When an idle priority becomes active, its total is raised to this level, so that
-   * it gains no advantage from having been idle.
+   * idling gives the priority no advantage.
    */
   #level = 0
   /** The priority that is served next. The choice is fixed until its item is removed, because that item may be partly sent. */

@@ -5,8 +5,9 @@ declare function setTimeout(callback: () => void, ms: number): unknown
 declare function clearTimeout(timer: unknown): void
 
 /**
- * Waits at most `ms` for a promise. After that, it rejects, or settles with whatever `onTimeout` returns or throws. The work is not
- * cancelled, and may still take effect. The timer is cleared as soon as the promise settles, so it never keeps a Durable Object awake.
+ * Waits at most `ms` for a promise. On timeout, the call rejects by default. If `onTimeout` is given, the call settles with whatever that
+ * function returns or throws. The work is not cancelled, and may still take effect. The timer is cleared as soon as the promise settles, so
+ * it never keeps a Durable Object awake.
  *
  * @example
  * const stats = await withDeadline(shard.stats(), 2_000, () => undefined)
@@ -70,6 +71,6 @@ export function lazy<Value>(load: () => Promise<Value>): Lazy<Value> {
 
 export interface Lazy<Value> {
   (): Promise<Value>
-  /** The load that is in progress or has succeeded. Reading it does not start one. */
+  /** The promise of the load that is in progress or has succeeded. Reading this property does not start a load. */
   readonly promise: Promise<Value> | undefined
 }

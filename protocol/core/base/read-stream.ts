@@ -27,7 +27,7 @@ export async function readStream(
     chunks.push(chunk)
     length += chunk.length
   }
-  // Cancelling only frees the stream. If that fails, the result is the same.
+  // We cancel only to free the stream, so a failure to cancel does not affect the result.
   reader?.cancel().catch(() => {})
   return undefined
 }

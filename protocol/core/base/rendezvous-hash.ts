@@ -1,5 +1,5 @@
 // Rendezvous hashing lets clients that know the same servers choose the same server for a key without coordinating.
-// When a server is removed, only its own keys move.
+// When a server is removed, only the keys that mapped to that server move.
 
 /** Returns the server ids in order of preference for this key. */
 export function rendezvousOrder(ids: readonly string[], key: string): readonly string[] {

@@ -14,8 +14,8 @@ export type TakeResult =
   | { readonly ok: false; readonly retryAfterMs: number }
 
 /**
- * Takes `cost` tokens, or returns how long to wait for them. A cost larger than the burst size is allowed if the bucket is full, and then
- * takes correspondingly longer to refill.
+ * Takes `cost` tokens, or returns how long to wait for them. A cost larger than the burst size is allowed if the bucket is full. The bucket
+ * then takes correspondingly longer to refill.
  */
 export function take(paidUntilMs: number, rate: Rate, cost: number, nowMs: number): TakeResult {
   const from = Math.max(paidUntilMs, nowMs)

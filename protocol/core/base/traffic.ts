@@ -4,5 +4,5 @@
 export const SHARES = ['bulk', 'live', 'consensus', 'telemetry', 'control'] as const
 export type Share = (typeof SHARES)[number]
 
-/** `webrtc` stands for any direct path, which between Node peers may be TCP. */
+/** `webrtc` stands for any direct path, including a TCP connection between Node peers. */
 export type PathName = 'webrtc' | 'relay'

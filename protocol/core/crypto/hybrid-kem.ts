@@ -1,4 +1,4 @@
-// Implements the X-Wing key encapsulation from its two components, for platforms that do not provide it. X25519 comes from WebCrypto, which
+// Builds the X-Wing key encapsulation from its two components, for platforms that have no native X-Wing. X25519 comes from WebCrypto, which
 // is twenty times faster than JavaScript. ML-KEM comes from WebCrypto or noble.
 
 import { concat } from '../base/bytes.ts'

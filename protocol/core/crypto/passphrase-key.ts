@@ -11,8 +11,8 @@ import { SIZES } from './suite.ts'
 export const PASSPHRASE_ROUNDS = 600_000
 
 /**
- * Derives a key with PBKDF2. A memory-hard function would resist guessing better, but WebCrypto has none, and a
- * JavaScript one would slow down the owner more than an attacker.
+ * Derives a key with PBKDF2. A memory-hard function would resist guessing better, but WebCrypto has none, and a JavaScript implementation
+ * would slow down the user more than it slows down an attacker.
  */
 export async function passphraseKey(
   subtle: Subtle,

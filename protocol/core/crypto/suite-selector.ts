@@ -1,4 +1,5 @@
-// Chooses an implementation for each algorithm. It uses WebCrypto where the platform supports the algorithm, and JavaScript otherwise.
+// Chooses an implementation for each algorithm. It uses WebCrypto for the algorithms that the platform supports, and JavaScript for the
+// rest.
 
 import { mixedKem, nativeLattice } from './hybrid-kem.ts'
 import { nobleLattice, pureAead, pureHash, pureKem, pureSignatures } from './noble.ts'

@@ -18,7 +18,7 @@ export interface AuditEntry {
   readonly details: AuditDetails
   /** The caller's IP address. Null on a local edge. */
   readonly address: string | null
-  /** The HTTP status of a request that changes something. Null for reads, and if the outcome is unknown. */
+  /** The HTTP status of a request that changes something. It is null for reads, and for requests whose outcome is unknown. */
   readonly status: number | null
 }
 

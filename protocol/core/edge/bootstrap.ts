@@ -4,10 +4,10 @@ import type { RoomConfig } from '../room/server/config.ts'
 import { PATH_CENTS_MAX } from '../webrtc/paths/limits.ts'
 import type { Region } from './regions.ts'
 
-/** An edge that peers have recommended. It is used when no other edge responds. */
+/** An edge that peers have recommended. Clients use such an edge only when no other edge responds. */
 export interface ReferredEdge {
   readonly url: string
-  /** Some of the peers that recommended it, oldest first. */
+  /** Some of the peers that recommended this edge, oldest first. */
   readonly referrers: readonly string[]
   readonly referredAtMs: number
 }

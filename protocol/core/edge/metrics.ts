@@ -34,9 +34,12 @@ export interface SourceId {
 
 /** The part of the metrics service that other features use. */
 export interface SourceService {
-  /** `payer` is whoever caused the change. It is undefined if the report was paid for with a write, or if clients have no address. */
+  /**
+   * `payer` is whoever caused the change. It is undefined if the payment for a write already covered this report, or if the client's IP
+   * address is unknown.
+   */
   report(source: SourceId, state: SourceState, payer?: Payer): void
-  /** Returns the details of the sources whose `size` gauge is highest, along with the total number of sources of that kind. */
+  /** Returns the details of the sources with the highest `size` gauge. Also returns the total number of sources of that kind. */
   largest(kind: SourceKind, network: string, limit: number): { details: unknown[]; total: number }
 }
 

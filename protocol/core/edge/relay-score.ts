@@ -1,4 +1,4 @@
-// Scores a relay server from what the edge knows about it, before a client has measured it.
+// Scores a relay server from the facts that the edge knows, before a client has measured the server.
 
 import { milesBetween, type Region } from './regions.ts'
 

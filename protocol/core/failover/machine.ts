@@ -5,8 +5,8 @@
 // Invariants
 // 1. Exactly one edge is in use at any time, and a `use` effect always names a different edge than the current one.
 // 2. At most one health check per edge is in progress at a time.
-// 3. The client returns to a failed edge only after several successful health checks over a period of time, or immediately if no other edge
-//    responds.
+// 3. The client returns to a failed edge only after several successful health checks over a period of time. If no other edge responds, one
+//    successful check is enough.
 // 4. A discovered edge that is not in use is tested only while all listed edges have failed, because a health check reveals the client's IP
 //    address to that edge.
 
@@ -28,8 +28,8 @@ export const EDGE_PAUSE_MAX_MS = 20_000
 const EDGE_SUCCESSES = 3
 export const EDGE_STEADY_MS = 5_000
 /**
- * If an edge fails again within this time after the client has returned to it, the time for which it must be healthy before the next return
- * is quadrupled, up to `EDGE_STEADY_MAX_MS`.
+ * An edge that fails again within this time after the client's return must stay healthy four times as long before the next return, up to
+ * `EDGE_STEADY_MAX_MS`.
  */
 const EDGE_RELAPSE_MS = 600_000
 const EDGE_STEADY_MAX_MS = 600_000
@@ -55,8 +55,8 @@ export type FailoverInput =
   /** The device's network has changed, so what we know about the edges may be out of date. */
   | { readonly kind: 'networkChanged' }
   /**
-   * Adds a discovered edge, either at a new index or replacing one that is not in use, or changes the rank of an existing
-   * one. The lowest rank is tried first, and a rank of NEVER is not tried at all.
+   * Adds a discovered edge, or changes the rank of an existing one. A new edge either takes a new index or replaces an edge that is not in
+   * use. The edge with the lowest rank is tried first, and an edge with the rank NEVER is not tried at all.
    */
   | { readonly kind: 'discovered'; readonly edge: number; readonly rank: number; readonly isNew: boolean }
   | { readonly kind: 'wake' }
@@ -232,8 +232,8 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     edge.silences++
     // A single failed check marks the edge as failed if it has never responded, or if it was still recovering from an earlier failure.
     if (!edge.isKnown || !isUsable(edge) || edge.silences >= EDGE_FAILURES_MAX) return this.#fail(edge, nowMs)
-    // A single failed check is also enough after unanswered pings, provided that another edge has responded since, which shows that our own
-    // network works.
+    // A single failed check is also enough if the edge stopped answering pings and another edge has responded since then. That response
+    // shows that our own network works.
     if (this.#edges.some(({ answeredAtMs }) => answeredAtMs >= edge.silentAtMs))
       return this.#fail(edge, nowMs)
     edge.state = 'suspect'

@@ -9,7 +9,7 @@ import { type Hash, SIZES } from '../crypto/suite.ts'
 import { BROADCAST_BYTES_MAX, LENGTH_BYTES, PADDED_BYTES_MAX, SEALED_HEADER_BYTES } from './limits.ts'
 
 export type BroadcastEffect =
-  /** Send these bytes to the member over its encrypted link, once that is open. */
+  /** Send these bytes to the member over its encrypted link, once the link is open. */
   | { readonly kind: 'toMember'; readonly member: string; readonly bytes: Uint8Array }
   /** Send the payload to the room as a broadcast frame. */
   | { readonly kind: 'toRoom'; readonly payload: Uint8Array }
@@ -18,8 +18,8 @@ export type BroadcastEffect =
   | { readonly kind: 'drop'; readonly from: string; readonly reason: DropReason }
 
 /**
- * Broadcasts are padded to one of these sizes, because an exact length reveals a lot about a message. Padding at most
- * doubles a message. The smallest size is enough for a short chat message or a key.
+ * Broadcasts are padded to one of these sizes, because an exact length reveals a lot about a message. Padding at most doubles the size of a
+ * message, unless the message is tiny. The smallest size is enough for a short chat message or a key.
  */
 export const CLASSES: readonly number[] = [
   64,
@@ -45,7 +45,7 @@ export function pad(bytes: Uint8Array): Uint8Array {
   return padded
 }
 
-/** Removes the padding. Returns undefined unless it is exactly what `pad` produces. */
+/** Removes the padding. Returns undefined if the input is not padded exactly as `pad` would pad it. */
 export function unpad(padded: Uint8Array): Uint8Array | undefined {
   if (!CLASSES.includes(padded.length)) return undefined
   const length = new DataView(padded.buffer, padded.byteOffset).getUint16(0)

@@ -1,6 +1,6 @@
 // Encrypts and decrypts the broadcasts of one room, using sender keys. Each member encrypts with its own hash ratchet,
 // and sends the current key to every other member over their pairwise link. The edge can then fan out a single
-// ciphertext to the whole room. A sender starts a new chain when a member that had its key leaves.
+// ciphertext to the whole room. A sender starts a new chain when a member that has received the sender's current key leaves.
 //
 // Delivery is best effort. A frame that cannot be decrypted is reported with a `drop` effect, and the host is
 // responsible for recovering it. Calls are queued and resolve in order, and their effects must be performed in that
@@ -104,7 +104,10 @@ export class GroupSession {
     return this.#queue(() => this.#sender.broadcast(ours, nowMs))
   }
 
-  /** Handles a service message from a member's link. It never rejects, and the link may acknowledge the message once it resolves. */
+  /**
+   * Handles a service message from a member's link. The promise never rejects, and the link may acknowledge the message once the promise
+   * resolves.
+   */
   receiveService(from: string, bytes: Uint8Array, nowMs: number): Promise<Effects> {
     const ours = bytes.slice()
     return this.#queue(async () => {

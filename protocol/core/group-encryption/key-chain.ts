@@ -9,9 +9,9 @@ import { expand, wipe } from '../session/handshake/key-schedule.ts'
 import { KEY_ID_BYTES, type Position, type SealedFrame } from './frames.ts'
 
 /**
- * Maximum number of consecutive lost broadcasts that a receiver can skip. Skipping a broadcast takes one hash, so the maximum takes 8 ms in
- * JavaScript, or 40 ms with a slow WebCrypto. After a longer gap, the frame is dropped as `too-far` and the receiver requests a newer key.
- * Every frame that fails to decrypt halves the limit, so that a flood of forged frames cannot waste much CPU time.
+ * Maximum number of consecutive lost broadcasts that a receiver can skip. Skipping a broadcast takes one hash, so skipping the maximum
+ * number takes 8 ms in JavaScript, or 40 ms with a slow WebCrypto. After a longer gap, the frame is dropped as `too-far` and the receiver
+ * requests a newer key. Every frame that fails to decrypt halves the limit, so that a flood of forged frames cannot waste much CPU time.
  */
 export const BROADCAST_STEPS_MAX = 256
 export const BROADCAST_STEPS_MIN = 8

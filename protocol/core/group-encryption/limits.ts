@@ -14,7 +14,8 @@ export const LENGTH_BYTES = 2
 export const BROADCAST_BYTES_MAX = PADDED_BYTES_MAX - LENGTH_BYTES
 
 /**
- * How long a frame waits for its key, which travels over the link and may arrive a little later than the frame. After that, the frame is
- * dropped as `no-key`, and the receiver requests the key. The wait is short because the host cannot repair the loss until it sees the drop.
+ * How long a frame waits for its key. The key travels over the link, and may arrive a little later than the frame. After this time, the
+ * frame is dropped as `no-key`, and the receiver requests the key. The wait is short because the host cannot repair the loss until it sees
+ * the drop.
  */
 export const BROADCAST_HELD_MS = 2_000

@@ -20,14 +20,16 @@ import { ReceiverChain } from './key-chain.ts'
 import { BROADCAST_HELD_MS } from './limits.ts'
 import type { RoomContext } from './sender.ts'
 
-/** Maximum number of keys retained per sender for late frames. The receiver remembers the same number of ids of erased keys. */
+/**
+ * Maximum number of keys retained per sender for late frames. The same limit applies to the erased keys whose ids the receiver remembers.
+ */
 export const BROADCAST_GENERATIONS_MAX = 8
 /**
- * How long a receiver keeps a key after its replacement arrived. Frames that use it may still be in transit, because clients hold
- * broadcasts for 3 s after a reconnect. Later frames are dropped as `key-erased`.
+ * How long a receiver keeps a key after its replacement arrived. Frames encrypted with the old key may still be in transit, because clients
+ * hold broadcasts for 3 s after a reconnect. Later frames are dropped as `key-erased`.
  */
 export const BROADCAST_REPLACED_MS = 5_000
-/** How long a service message waits for the room to announce its sender before it is dropped as `not-a-member`. */
+/** How long a service message waits for the room to announce its sender. After that, the message is dropped as `not-a-member`. */
 export const BROADCAST_EARLY_MS = 30_000
 /** Maximum number of frames per sender that may wait for a key. This covers a busy sender's burst while its link is being set up. */
 export const BROADCAST_HELD_MAX = 128
@@ -71,7 +73,7 @@ class Generations {
     if (this.#generations.length > BROADCAST_GENERATIONS_MAX) this.#eraseOldest(1)
   }
 
-  /** The room relays a sender's frames in order, so once this chain is in use, no frames of older ones will follow. */
+  /** The room relays a sender's frames in order, so once this chain is in use, no frames of older chains will follow. */
   eraseBefore(chain: ReceiverChain): void {
     this.#eraseOldest(this.#generations.findIndex((generation) => generation.chain === chain))
   }

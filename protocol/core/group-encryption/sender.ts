@@ -58,8 +58,8 @@ export class BroadcastSender {
   }
 
   /**
-   * Responds to a key request with our current key and position, even if the member was sent a key before, because it may have lost its
-   * state since. Returns undefined if the member must not get a key now.
+   * Responds to a key request with our current key and position. We respond even if the member was sent a key before, because the member
+   * may have lost its state since then. Returns undefined if the member must not get a key now.
    */
   respondToKeyRequest(member: string, nowMs: number): BroadcastEffect | undefined {
     const answerAtMs = this.#members.get(member)

@@ -6,8 +6,8 @@ import { checkSize, type Hash, SIZES, type SigningKey, type Suite } from '../cry
 import { SESSION_BYTES } from '../wire/frame-registry.ts'
 
 /**
- * A persistent identity derives its signing key from a root seed, which is what a backup contains. Prekeys and session keys are
- * never derived from it, because forward secrecy requires that they can be erased.
+ * A persistent identity derives its signing key from a root seed, which is what a backup contains. Prekeys and session keys are never
+ * derived from the root seed, because forward secrecy requires that they can be erased.
  */
 export const ROOT_SEED_BYTES = 32
 
@@ -23,8 +23,8 @@ export async function identityFromRoot(
 }
 
 /**
- * The multicodec `mldsa-65-pub` (0x1211) as a varint. Hashing it with the key ensures that a key of another scheme
- * never gets the same id.
+ * The multicodec `mldsa-65-pub` (0x1211) as a varint. This prefix is hashed with the key, so that a key of another signature scheme never
+ * gets the same id.
  */
 const KEY_CODEC = Uint8Array.of(0x91, 0x24)
 

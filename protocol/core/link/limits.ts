@@ -3,8 +3,8 @@
 import { KIB, MIB } from '../base/units.ts'
 
 /**
- * Maximum payload of one link frame. Together with all headers, it nearly fills a WebSocket message. Large fragments are cheaper, because
- * the edge's cost is mostly per message.
+ * Maximum payload of one link frame. A payload of this size, with all its headers, nearly fills a WebSocket message. Large fragments are
+ * cheaper, because the edge's cost is mostly per message.
  */
 export const FRAGMENT_BYTES_MAX = 64 * KIB - 128
 /**
@@ -23,15 +23,15 @@ export const LINK_OVERHEAD_BYTES = 64
 export const LINK_QUEUE_MESSAGES_MAX = 10_000
 /** Timeout for messages that no caller is waiting for. Such a message is abandoned if it is still unacknowledged after this time. */
 export const LINK_TTL_MS = 300_000
-/** The bounds of the retransmission timeout. It starts at twice the round-trip time, and doubles after each timeout. */
+/** The bounds of the retransmission timeout. The timeout starts at twice the round-trip time, and doubles each time it expires. */
 export const RESEND_MIN_MS = 500
 export const RESEND_MAX_MS = 8_000
 /**
- * How long messages wait for a peer that has left every room, since it may be reloading its page. This is longer than
+ * How long messages wait for a peer that has left every room, since the peer may be reloading its page. This is longer than
  * it takes to notice a dead socket (14 s) and see the peer again.
  */
 export const DEPARTED_GRACE_MS = 20_000
-/** How long a message from an unknown peer waits for the roster to show that peer, before it is rejected. */
+/** How long a message from an unknown peer waits for the roster to show that peer. After that, the message is rejected. */
 export const STRANGER_WAITS_MS = 5_000
 /** An unused link is deleted this long after its peer has left, by which time all its messages have expired. */
 export const LINK_LINGER_MS = LINK_TTL_MS + 60_000

@@ -32,17 +32,20 @@ import { type Acknowledgement, ReceivingLane, type UnreadBytes } from './receive
 import { smoothed } from './round-trip.ts'
 import { SendingLane } from './sender.ts'
 
-/** The minimum interval between acknowledgements on a lane. The first one is sent immediately. */
+/** The minimum interval between acknowledgements on a lane. The first acknowledgement after a pause is sent immediately. */
 const ACK_SPACING_MS = 10
 /**
  * Stream data is acknowledged less often, because no caller waits for these acknowledgements, and sending one costs as much as sending a
  * small message.
  */
 const STREAMS_ACK_SPACING_MS = 40
-/** Once this number of bytes has arrived, they are acknowledged immediately, so that a fast sender does not stall on a full window. */
+/**
+ * An acknowledgement is sent immediately once this number of bytes has arrived since the previous one, so that a fast sender does not stall
+ * on a full window.
+ */
 const ACK_AFTER_BYTES = LINK_WINDOW_BYTES / 2
 
-/** The channels of a direct path: two ordered ones, so that large data does not delay small messages, and one for datagrams. */
+/** A direct path has one channel for datagrams, and two ordered channels so that large data does not delay small messages. */
 export type ChannelName = 'control' | 'bulk' | 'gossip'
 
 const CHANNEL_OF = { replies: 'control', control: 'control', streams: 'bulk', service: 'control' } as const
@@ -116,8 +119,8 @@ export interface Ticket {
 }
 
 /**
- * The position up to which a link has received the `control` lane. If the link is later recreated, the new one uses this to discard
- * messages that the peer resends.
+ * The position up to which a link has received the `control` lane. If the link is later recreated, the new link uses this position to
+ * discard duplicates that the peer resends.
  */
 export interface ReadPosition extends Acknowledgement {
   readonly epoch: number
@@ -140,7 +143,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   readonly #epoch: number
   readonly #needsVerdicts: boolean
   /**
-   * True if the current input has delivered a message to the host. The host usually accepts or rejects it immediately, so the
+   * True if the current input has delivered a message to the host. The host usually accepts or rejects the message immediately, so the
    * acknowledgement waits for that verdict.
    */
   #expectsVerdict = false
@@ -385,7 +388,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   /**
    * Frees part of the receive window. If the window that we last advertised is below half of the maximum, we advertise the new size right
-   * away. Otherwise the next acknowledgement carries it.
+   * away. If the advertised window is still large, the new size is sent with the next acknowledgement.
    */
   #consumed(lane: Lane, bytes: number): void {
     const held = this.#held[lane]

@@ -18,8 +18,8 @@ export const PATH_PING_MS = 2_000
  */
 export const STREAMS_SILENCE_MS = 6_000
 /**
- * A direct path that has recovered must keep working for this long before it is used again. The time doubles with each
- * failure, up to the maximum.
+ * A direct path that has recovered must keep working for this long before it is used again. This probation time doubles with each failure,
+ * up to `PATH_PROVING_MAX_MS`.
  */
 export const PATH_PROVING_MS = 500
 const PATH_PROVING_MAX_MS = 16_000
@@ -198,8 +198,8 @@ export class PathHealth {
 
   /** Returns the pings to send now. */
   pingsDue(isRelayUp: boolean, nowMs: number): readonly (readonly [PathName, token: number])[] {
-    // High jitter suggests packet loss. Adding it to the estimate makes a comparison with the relay more likely, which then measures the
-    // loss.
+    // High jitter suggests packet loss. Adding the jitter to the estimated round-trip time makes a comparison with the relay more likely,
+    // and that comparison measures the loss.
     const directMs = this.#state.kind === 'alive' ? (this.#roundTripMs ?? 0) + 2 * this.#jitterMs : undefined
     const token = this.#choice.check(directMs, isRelayUp, nowMs)
     if (token !== undefined) {

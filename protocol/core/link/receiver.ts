@@ -28,8 +28,8 @@ export interface UnreadBytes {
 }
 
 /**
- * Maximum number of rejections per acknowledgement. If there are more, the acknowledgement stops just before the first one that does not
- * fit.
+ * Maximum number of rejections per acknowledgement. If there are more, the acknowledgement covers only the messages before the first
+ * rejection that does not fit.
  */
 const REJECTIONS_MAX = 1_024
 
@@ -60,8 +60,8 @@ export class ReceivingLane {
   /** The messages that are waiting for a verdict, oldest first. */
   readonly #undecided = new Set<number>()
   /**
-   * The rejections to list in each acknowledgement. They are repeated until the `base` field of the sender's frames shows that it has seen
-   * them.
+   * The rejections to list in each acknowledgement. Each rejection is repeated until the `base` field in the sender's frames shows that the
+   * sender has seen it.
    */
   #rejected: RejectedMessage[]
 

@@ -33,11 +33,11 @@ interface Fragment {
   readonly last: boolean
   sentAtMs: number
   via: PathName
-  /** True if the fragment was resent, in which case its acknowledgement is no valid round-trip sample (Karn's algorithm). */
+  /** True if the fragment was resent, in which case its acknowledgement is not a valid round-trip sample (Karn's algorithm). */
   repeated: boolean
 }
 
-/** The state of loss recovery. Each time the resent fragments are acknowledged, twice as many are resent next. */
+/** The state of loss recovery. Each time a batch of resent fragments is acknowledged, the next batch is twice as large. */
 interface Recovery {
   /** All fragments before this sequence number have been resent. */
   sentTo: number
@@ -173,7 +173,7 @@ export class SendingLane {
     return frames
   }
 
-  /** Switches to a path. If it differs from the previous one, returns all unacknowledged fragments for resending. */
+  /** Switches to a path. If the path has changed, returns all unacknowledged fragments for resending. */
   moveTo(epoch: number, via: PathName | undefined, nowMs: number): LinkDataFrame[] {
     if (via && via === this.#via) return []
     this.#via = via
@@ -232,8 +232,8 @@ export class SendingLane {
   }
 
   /**
-   * A data channel is reliable, so late stream data is almost always stuck in a queue, and resending it would only make
-   * that queue longer.
+   * A data channel is reliable, so overdue stream data is almost always stuck in a queue rather than lost. Resending the data would only
+   * make that queue longer.
    */
   get #timeoutMs(): number {
     return this.lane === 'streams' && this.#via === 'webrtc' ? RESEND_MAX_MS : this.#resendMs

@@ -9,7 +9,7 @@ export const PONG_TIMEOUT_MS = 4_000
 export const RECONNECT_BASE_MS = 250
 export const RECONNECT_MAX_MS = 15_000
 /**
- * On a stalled network, a WebSocket upgrade request can reach the edge this long after we closed its socket, because Linux keeps
- * retransmitting it.
+ * On a stalled network, a WebSocket upgrade request can reach the edge this long after we closed the socket, because Linux keeps
+ * retransmitting the request.
  */
 export const LATE_ATTEMPT_MS = 120_000

@@ -1,8 +1,8 @@
 // Keeps a socket to the edge open. It obtains a pass, connects, pings, and reconnects with backoff. Rooms, mailboxes
 // and other features all use it, and each owner handles the frames on its socket itself.
 //
-// Only the newest socket counts, and events from older ones are ignored. Calling `wake` at `wakeAtMs` always changes the state, whatever
-// the edge has sent, so the machine cannot spin.
+// Only the newest socket counts, and events from older ones are ignored. Whatever the edge has sent, calling `wake` at `wakeAtMs` always
+// changes the state, so the machine cannot enter a busy loop.
 
 import { backoffMs } from '../base/backoff.ts'
 import { nameOf } from '../base/bytes.ts'
@@ -12,7 +12,7 @@ import { NEVER } from '../base/units.ts'
 import { CLOSE_CODE_BASE, KEEP_ALIVE_PING, REFUSAL, type RefusalCode } from '../wire/frame-registry.ts'
 import { LATE_ATTEMPT_MS, PONG_TIMEOUT_MS, RECONNECT_BASE_MS, RECONNECT_MAX_MS } from './limits.ts'
 
-/** Timeout for the edge to accept a socket. It is twice as long as connecting takes on a slow mobile network. */
+/** Timeout for the edge to accept a socket. This is twice the time needed to connect on a slow mobile network. */
 export const JOIN_TIMEOUT_MS = 10_000
 /** If the edge has been silent for this long after we sent a message, we ping early, so that a sender soon notices a dead edge. */
 const UNANSWERED_MS = 1_000
@@ -59,7 +59,7 @@ export type SocketInput =
   | { readonly kind: 'start' }
   /** The pass for the next socket, and the time at which to renew it. */
   | { readonly kind: 'pass'; readonly pass: string; readonly renewAtMs: number }
-  /** No pass could be obtained. If `isPermanent` is set, the failure is permanent. */
+  /** No pass could be obtained. If `isPermanent` is set, the machine gives up instead of retrying. */
   | { readonly kind: 'noPass'; readonly isPermanent: boolean }
   | { readonly kind: 'socketText'; readonly socket: number; readonly text: string }
   | {
@@ -84,7 +84,7 @@ export type SocketInput =
 export type SocketEffect =
   /** Obtain a pass, and respond with a `pass` or `noPass` input. The machine applies no timeout to this step. */
   | { readonly kind: 'obtainPass' }
-  /** The edge has refused this pass. If it sent a `challenge`, use that to request the next one. */
+  /** The edge has refused this pass. If the edge sent a `challenge`, use it to request the next pass. */
   | { readonly kind: 'passRefused'; readonly pass: string; readonly challenge: string | undefined }
   /** `isLeaving` is false if we are only replacing the socket. */
   | { readonly kind: 'closeSocket'; readonly socket: number; readonly isLeaving: boolean }
@@ -103,8 +103,8 @@ export type SocketEnd =
   | 'bad-request'
   | 'too-large'
   /**
-   * The remaining reasons concern the pass. The edge did not issue one, repeatedly refused the ones that it issued, reported that ours
-   * belongs to another peer, or could not parse it.
+   * The remaining reasons concern the pass. In order, they mean that the edge issued no pass, that it repeatedly refused our passes, that
+   * our pass belongs to another peer, and that our pass is malformed.
    */
   | 'no-pass'
   | 'pass-refused'
@@ -161,7 +161,7 @@ export class ReconnectingSocket {
   #renewAtMs = NEVER
   /**
    * The number of consecutive refused passes. The count is reset when an attempt fails for another reason, because that attempt has
-   * consumed the challenge and the next one may be refused again.
+   * consumed the challenge, so the next attempt may be refused again.
    */
   #passRefusals = 0
   /** Number of expired tokens that the edge has refused since it last accepted a socket. */
@@ -324,11 +324,11 @@ export class ReconnectingSocket {
     const refusal = nameOf(REFUSAL, code - CLOSE_CODE_BASE)
     const isLateAttempt = refusal === 'superseded' && nowMs < this.#lateAttemptUntilMs
     if (FINAL.includes(refusal) && !isLateAttempt) return this.#end(refusal as SocketEnd)
-    // A token can expire on its way to the edge, so we give up only if the next one has expired too.
+    // A token can expire on its way to the edge, so we give up only if the next token has expired too.
     if (refusal === 'token-expired' && ++this.#expiredTokens > 1) return this.#end('not-allowed')
     if (refusal === 'pass-expired' || refusal === 'pass-forged') {
       this.#owner.do({ kind: 'passRefused', pass: this.#pass, challenge: reason.split(' ')[1] })
-      // If the edge has accepted us before, it is probably rotating its secret, which takes a while to reach all its
+      // If the edge has accepted us before, it is probably rotating its secret. The new secret takes a while to reach all of the edge's
       // servers.
       if (++this.#passRefusals > PASS_REFUSALS_MAX && !this.#wasAccepted) return this.#end('pass-refused')
       // A new pass usually helps, so the first retry is immediate.

@@ -1,16 +1,17 @@
-// The recent departures from a room. They let a reconnecting member detect whether another peer joined and left while it was disconnected,
-// in which case it may have missed messages from a sender that it will never see.
+// The recent departures from a room. They let a reconnecting member detect whether another peer joined and left during the outage. If so,
+// the member may have missed messages from a sender that it will never see.
 //
-// The room counts its `left` frames, and records which members the last few referred to. The record is stored in the members' socket
+// The room counts its `left` frames, and records the members that left most recently. The record is stored in the members' socket
 // attachments rather than in storage. A room that has lost the record, because it was empty or restarted, starts counting from the current
-// time. That matches no earlier count, so members assume that they have missed messages.
+// time. The new count matches no earlier one, so members assume that they have missed messages.
 
 import { equalBytes } from '../base/bytes.ts'
 
 /** A departed member is identified by the first bytes of its session. */
 const TAG_BYTES = 4
 /**
- * Number of departed members that are recorded. After more departures than this, a reconnecting member assumes that it has missed a sender.
+ * Number of departed members that are recorded. After more departures than this, a reconnecting member assumes that it has missed messages
+ * from an unknown sender.
  */
 const REMEMBERED = 16
 export const DEPARTED_BYTES = REMEMBERED * TAG_BYTES

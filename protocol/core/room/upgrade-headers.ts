@@ -8,7 +8,7 @@ import { fromBase64url, toBase64url } from '../base/encoding.ts'
 import { JOIN_SUBPROTOCOL_PREFIX, PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../wire/frame-registry.ts'
 import { encode, type JoinFrame, tryDecode } from '../wire/frames.ts'
 
-/** Returns the subprotocols that a client offers: the protocol's name, its join, and its pass or its request for one. */
+/** Returns the subprotocols that a client offers: the protocol's name, its join, and either its pass or a pass request. */
 export function joinSubprotocols(join: JoinFrame, pass: string): string[] {
   return [SUBPROTOCOL, JOIN_SUBPROTOCOL_PREFIX + toBase64url(encode(join)), PASS_SUBPROTOCOL_PREFIX + pass]
 }

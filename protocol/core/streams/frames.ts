@@ -1,5 +1,5 @@
-// The frames of streams. Many frames share one message on the streams lane, so each carries its own length, unlike the frames of a socket.
-// This code is loaded only when streams are used.
+// The frames of streams. Many frames share one message on the streams lane. Unlike the frames on a socket, each stream frame therefore
+// encodes its own length. This code is loaded only when streams are used.
 
 import type { Writer } from '../base/bytes.ts'
 import * as t from '../base/codec.ts'

@@ -1,14 +1,14 @@
 // Multiplexes the byte streams of one link over its `streams` lane. The lane provides reliability and order, and this
 // machine adds flow control per stream and fair scheduling between streams, much as QUIC does.
 //
-// Each side has a random instance number, which lets the other side notice when it has restarted and lost its streams.
+// Each side has a random instance number. When the peer's number changes, we know that the peer has restarted and lost its streams.
 // stream.ts holds the state of one stream, and message-builder.ts decides what goes into each message. See README.md.
 //
 // Invariants
 // 1. The bytes of a stream are sent once and in order.
 // 2. A stream never has more unread bytes than its window.
 // 3. A blocked stream does not slow down the others.
-// 4. Each stream has at most one pending control frame of each kind, so their number is bounded.
+// 4. Each stream has at most one pending control frame of each kind, so the number of pending frames is bounded.
 // 5. If one side abandons a stream, the other side finds out: from a frame for that stream, from an `over` frame, or from a new instance
 //    number.
 // 6. A stream's sending side is `acknowledged` only if the peer has accepted the stream, has received all its bytes, and had not stopped
@@ -112,7 +112,7 @@ const IDS_END = 2 ** 32
 export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   /**
    * Set after a full message has been sent. The remainder of that write waits until this time, so that it can share a message with the next
-   * write. Otherwise every write of 64 KiB would need two messages.
+   * write. Without this delay, every write of 64 KiB would need two messages.
    */
   wakeAtMs: number | undefined
   readonly #instance: number
@@ -174,9 +174,9 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   }
 
   /**
-   * Returns when the stream last made progress, which determines its timeout. While a stream waits behind other streams, their progress
-   * counts as its own, so that many transfers can share a slow link without timing out. If `expectsData` is true, the same applies to
-   * waiting in the peer's queue.
+   * Returns when the stream last made progress. The stream's timeout is measured from that time. While a stream waits behind other streams,
+   * their progress counts as its own, so that many transfers can share a slow link without timing out. If `expectsData` is true, the same
+   * applies while the stream's incoming data waits behind other streams at the peer.
    */
   progressAtMs(id: number, expectsData: boolean): number {
     const stream = this.#streams.get(id)
@@ -276,7 +276,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
   /**
    * Handles a change of the peer's instance number, which means that the peer has restarted and lost its streams. If we had already
-   * abandoned all streams, those opened since then are kept, because they were addressed to any instance.
+   * abandoned all streams, the streams opened since then are kept, because their frames were not addressed to a particular instance.
    */
   #peerInstanceChanged(peer: number): void {
     if (this.#peer !== undefined && this.#isPeerActive) this.#loseAll()

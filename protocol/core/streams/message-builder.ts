@@ -27,7 +27,7 @@ const REFUSE_BYTES = 6
  */
 const CONTROL_BYTES_MAX = 6 + STREAM_LABEL_BYTES_MAX + 27 + 10
 const TURN_BYTES = STREAMS_MESSAGE_BYTES_MAX - HEADER_BYTES - DATA_HEADER_BYTES
-/** Maximum number of ended streams that remain in the queues before they are purged. */
+/** Ended streams are purged from the queues once there are at least this many, and they make up half of the entries. */
 const GONE_MAX = 1_024
 /** The initial buffer size for a message with little data. The buffer grows if needed. */
 const SMALL_BYTES = 256

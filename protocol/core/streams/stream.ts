@@ -11,8 +11,8 @@ export const STREAM_WINDOW_BYTES_MIN = 8 * KIB
 /** Maximum window of a stream. It equals the lane's window, so that one stream can use the whole lane. */
 export const STREAM_WINDOW_BYTES_MAX = LINK_WINDOW_BYTES
 /**
- * The factor by which a window grows, which takes it from 8 KiB to 64 KiB, 512 KiB and finally the maximum of 2 MiB. A stream reaches full
- * speed after three round trips.
+ * The factor by which a window grows. A window starts at 8 KiB, and grows to 64 KiB, 512 KiB and finally the maximum of 2 MiB. A stream
+ * reaches full speed after three round trips.
  */
 const STREAM_WINDOW_GROWTH = 8
 

@@ -6,9 +6,9 @@ import { unlessMalformed } from '../base/codec.ts'
 import { FRAME } from './frame-registry.ts'
 
 /**
- * Maximum size of a WebSocket message. It is one byte below 64 KiB, so that the length of a batched frame fits into 16 bits. Each message
- * costs the Durable Object about 50 µs regardless of its size, which favours large messages, but no single message may block the object for
- * long. Larger messages are refused as `too-large`.
+ * Maximum size of a WebSocket message. It is one byte below 64 KiB, so that the length of a batched frame fits into 16 bits. Large messages
+ * are more efficient, because each message costs the Durable Object about 50 µs regardless of its size. However, no single message may
+ * block the object for long. Larger messages are refused as `too-large`.
  */
 export const MESSAGE_BYTES_MAX = 65_535
 
@@ -56,7 +56,7 @@ export function messagesOf(frames: readonly Uint8Array[]): Uint8Array[] {
 }
 
 /**
- * Packs as many of the leading frames as fit into `bytesMax`, but at least one, into a single message. `allocate`
+ * Packs the leading frames into a single message. It takes as many frames as fit into `bytesMax`, but at least one. `allocate`
  * provides the message's buffer.
  */
 export function packMessage(
@@ -69,8 +69,8 @@ export function packMessage(
 }
 
 /**
- * Finds the frames that fit into one message, starting at `from`. Returns the index after the last one, and the
- * message's length.
+ * Finds the frames that fit into one message, starting at `from`. Returns the index after the last frame that fits, and the message's
+ * length.
  */
 function fitting(frames: readonly Frame[], from: number, bytesMax: number) {
   let to = from

@@ -36,7 +36,7 @@ const LANE_MASK = 3
 const FLAG_FIRST = 4
 const FLAG_LAST = 8
 
-/** Written by hand, because this frame carries all application data. */
+/** This codec is written by hand for speed, because the frame carries all application data. */
 const linkData: t.Codec<LinkDataFrame> = {
   write: (frame, to) => {
     const flags = LANE[frame.lane] | (frame.first ? FLAG_FIRST : 0) | (frame.last ? FLAG_LAST : 0)

@@ -1,4 +1,4 @@
-// A member's address in a room consists of its slot, which is an index into the room's member table, and two bytes of its session id. The
+// A member's address in a room consists of its slot and two bytes of its session id. The slot is an index into the room's member table. The
 // session bytes prevent frames for a former member from reaching the next member that gets the same slot.
 
 export function addressOf(slot: number, session: Uint8Array): number {

@@ -2,9 +2,9 @@
 // `budget` service hosts. A *draw* is a request to the ledger for part of a budget.
 //
 // To reduce calls to the ledger, each isolate holds an allowance for each payer: the amount that it has drawn but not yet spent. Allowances
-// exist only in memory, and an isolate can end at any time. When it does, its allowances are wasted, but no budget is ever exceeded. To
-// keep the waste small, a payer's first draw covers only the current write. Each later draw also requests an advance, of half of what the
-// payer has spent in this isolate so far.
+// exist only in memory, and an isolate can end at any time. The allowances of an isolate that ends are wasted, but no budget is ever
+// exceeded. To keep the waste small, a payer's first draw covers only the current write. Each later draw also requests an advance. The
+// advance is half of what the payer has spent in this isolate so far, up to `ADVANCE_MAX`.
 
 import { type BookkeeperEnv, bookkeeper } from '../bookkeeper.ts'
 import { ADVANCE_MAX, REFUSAL_CACHE_MS } from './limits.ts'
@@ -89,8 +89,8 @@ export class Budget {
   }
 
   /**
-   * Notifies the ledger that stored bytes were deleted early. If the notification is lost, the ledger only overestimates its total until
-   * those bytes would have expired.
+   * Notifies the ledger that stored bytes were deleted early. If the notification is lost, the only consequence is that the ledger
+   * overestimates the stored total until the original expiry of those bytes.
    */
   release(bytes: number): Promise<void> {
     return bytes <= 0 ? Promise.resolve() : this.#service.release(bytes).catch(() => {})

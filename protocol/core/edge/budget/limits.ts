@@ -20,17 +20,20 @@ export const DEPLOYMENT_BUDGET = { rows: 70_000, bytes: 400 * MB } as const
  */
 export const PAYER_BUDGET = { rows: 6_000, bytes: 60 * MB } as const
 /**
- * Number of metrics rows that a payer may cause per day, in addition to its budget. Beyond that, its reports are coalesced into one row per
- * minute.
+ * Number of metrics rows that a payer may cause per day, in addition to its budget. Beyond that, the payer's reports are coalesced into one
+ * row per minute.
  */
 export const METRICS_ALLOWANCE_ROWS = 1_000
-/** Maximum total of stored bytes that may not have expired yet. The rest of the plan's storage is reserved for SQLite's overhead. */
+/**
+ * Maximum number of stored bytes, counting all data that has not expired yet. The rest of the plan's storage is reserved for SQLite's
+ * overhead.
+ */
 export const STORED_BYTES_MAX = 4_000 * MB
 /** Assumed lifetime of data without an expiry, because the ledger is not notified when such data is deleted. */
 export const RETENTION_DAYS_MAX = 180
 /**
- * The part of `STORED_BYTES_MAX` that is held in reserve. Only a small amount of it is granted each day, so that it lasts until older data
- * has expired.
+ * The part of `STORED_BYTES_MAX` that is held in reserve. Only a small amount is granted each day, so that the reserve lasts until older
+ * data has expired.
  */
 export const STORED_RESERVE_BYTES = 1_000 * MB
 

@@ -1,8 +1,8 @@
 // The ledger of the storage budgets, which put a ceiling on what clients can make the edge write (docs/decisions/0040-budgets.md).
 //
-// Every write is paid for in advance by a payer, which is an address or, on a closed edge, a user. The ledger counts the rows and bytes
-// of each payer and of the whole deployment, and starts again at 00:00 UTC, like Cloudflare's own quotas. It also remembers on which day
-// the granted bytes expire, so that it can bound the total that is stored. It never grants more than what remains of a budget.
+// Every write is paid for in advance by a payer, which is an address or, on a closed edge, a user. The ledger counts the rows and bytes of
+// each payer and of the whole deployment. Like Cloudflare's own quotas, these counts are reset at 00:00 UTC. The ledger also remembers on
+// which day the granted bytes expire, so that it can bound the total that is stored. It never grants more than what remains of a budget.
 //
 // Full storage must not block all writes for months. As storage fills up, the daily byte budgets therefore shrink to a sustainable rate.
 //
@@ -63,7 +63,10 @@ export class Ledger {
     this.state = state ?? { day: 0, total: NOTHING, payers: new Map(), expiring: new Map() }
   }
 
-  /** Grants the cost, and the advance too if the budgets can afford both. The host must store the state before it reports a grant. */
+  /**
+   * Grants the cost if the budgets can cover it, and adds the requested advance if they can cover both. The host must store the state
+   * before it reports a grant.
+   */
   draw(payer: number, cost: Cost, wanted: Amount, nowMs: number): Draw {
     this.#turnTo(nowMs)
     const needed = plus(cost, LEDGER_ROW)
@@ -87,8 +90,8 @@ export class Ledger {
   }
 
   /**
-   * Records that bytes were deleted before their expiry. They are subtracted from the bytes that expire soonest, so the remaining total can
-   * only be overestimated.
+   * Records that bytes were deleted before their expiry. They are subtracted from the bytes that expire soonest, so the ledger may
+   * overestimate the stored total but never underestimates it.
    */
   release(bytes: number): void {
     const { expiring } = this.state

@@ -1,5 +1,5 @@
-// Recognises the failures whose cause is a quota: one of the edge's own budgets, or a limit of Cloudflare's Free plan. They must be
-// recognised by their message, because an error loses its class and properties when it is thrown across a Durable Object call.
+// Recognises the failures whose cause is a quota: one of the edge's own budgets, or a limit of Cloudflare's Free plan. These failures must
+// be recognised by their message, because an error loses its class and properties when it is thrown across a Durable Object call.
 
 const PREFIX = 'quota: '
 /** Cloudflare's wording, as in "Exceeded allowed rows written in Durable Objects free tier." (December 2026). */

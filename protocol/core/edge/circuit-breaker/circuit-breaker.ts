@@ -1,8 +1,8 @@
 // A circuit breaker, which decides whether a dependency may be called. The caller makes the calls and reports their outcomes.
 //
-//   closed     all calls pass; too many bad ones within the window open it
+//   closed     all calls pass; the breaker opens if too many recent calls fail or are slow
 //   open       no call passes, for a time that doubles with each failed probe
-//   half-open  one call at a time passes, as a probe; good ones close it, a bad one opens it
+//   half-open  one call at a time passes, as a probe; successful probes close the breaker, and a bad probe opens it again
 //
 // The result of a call counts only if the state has not changed since the call began.
 
@@ -54,13 +54,16 @@ export const HEALTHS = ['healthy', 'degraded', 'unhealthy', 'unknown'] as const
 export type Health = (typeof HEALTHS)[number]
 
 export const BREAKER = {
-  /** How long a call is counted. This is long enough to evaluate a dependency that is called only once a second. */
+  /** Length of the window over which calls are counted. This is long enough to evaluate a dependency that is called only once a second. */
   windowMs: 10_000,
   /** The fraction of bad calls at which the breaker opens. */
   badShare: 0.5,
   /** A call that takes this long is bad, even if it succeeds. Even when 1,000 peers join a room at once, each join is faster. */
   slowMs: 5_000,
-  /** A call that takes longer than this counts as late. It allows for a round trip across a continent and for the object's own work. */
+  /**
+   * A call that takes longer than this counts as late. The threshold allows for a round trip across a continent and for the object's own
+   * work.
+   */
   fastMs: 500,
   /** How long the breaker stays open the first time. Each failed probe doubles this, up to `openMaxMs`. */
   openMs: BREAKER_OPEN_MS,

@@ -13,8 +13,8 @@ export interface SocketLimits {
   readonly bytes: Rate
   /**
    * If true, a frame that is too large, over the rate limit or addressed to a slow reader is dropped, and the socket stays open. Signaling
-   * clients reply to any peer automatically, so an attacker could otherwise make them exceed their limits and be disconnected. A socket
-   * that exceeds the `FLOOD` limits is still closed.
+   * clients reply to any peer automatically. If such frames closed the socket, an attacker could disconnect a client by provoking too many
+   * replies. A socket that exceeds the `FLOOD` limits is still closed.
    */
   readonly dropsExcess: boolean
   /** When the unread bytes of all sockets exceed this, every socket is treated as a slow reader. */

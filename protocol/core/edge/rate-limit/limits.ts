@@ -31,7 +31,7 @@ export function extraWorkBits(used: number): number {
 /** Maximum number of token buckets in each of an isolate's tables. A bucket takes about 100 bytes. */
 export const RATE_BUCKETS_MAX = 16_384
 
-/** A peer is reported to the blacklist as `flooding` once this number of its requests has been refused in quick succession. */
+/** A peer is reported to the blacklist as `flooding` once the edge has refused this number of its requests in quick succession. */
 export const REQUEST_REFUSALS_BURST = 500
 
 /** Maximum number of extra proof-of-work bits required from a busy address. Four bits mean 16 times the work. */

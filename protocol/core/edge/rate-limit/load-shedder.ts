@@ -2,8 +2,9 @@
 //
 // 1. Too many requests arrive. Refused requests count too, because they also cost CPU time. A flood usually comes from fewer IP addresses
 //    than real traffic does, so during the overload each address is limited to the few requests that loading a page requires.
-// 2. Too many requests are in flight, usually because Durable Objects are slow. Low priorities are then refused first, and critical
-//    requests never. Each priority is guaranteed a share of the capacity, so a flood at one priority cannot starve the ones below it.
+// 2. Too many requests are in flight, usually because Durable Objects are slow. Low-priority requests are then refused first, and critical
+//    requests are never refused. Each priority is guaranteed a share of the capacity, so a flood at one priority cannot starve the lower
+//    priorities.
 
 import { COST, PRIORITIES, type Priority } from '../../base/priority-queue.ts'
 import { BucketTable } from './bucket-table.ts'
@@ -22,9 +23,11 @@ const PEER_RATE = { perSecond: 1, burst: OVERLOAD_PEER_BURST }
 
 /** The default limit on requests in flight. If each of them had a 64 KiB body, they would fill half of an isolate's 128 MB of memory. */
 export const IN_FLIGHT_MAX = 1_024
-/** A request stops counting as in flight after this long, because its client must have left or an object never responded. */
+/**
+ * A request stops counting as in flight after this long. By then, either its client has disconnected or an object has failed to respond.
+ */
 export const IN_FLIGHT_MS_MAX = 60_000
-/** The fraction of the in-flight limit above which each priority is restricted to its share. */
+/** For each priority, the fraction of the in-flight limit above which that priority is restricted to its share. */
 const SHED_FROM = { critical: Number.POSITIVE_INFINITY, high: 1, normal: 0.75, low: 0.5 } as const
 /** How long a refused client should wait before it retries. Clients add their own jitter. */
 const RETRY_MS = { critical: 500, high: 1_000, normal: 2_000, low: 5_000 } as const
@@ -66,8 +69,8 @@ export class LoadShedder {
   /**
    * Admits a request and counts it as in flight until `leave` is called.
    *
-   * `isSlow` means that Durable Objects are responding slowly. Reads and writes are then restricted, but joins are not: many peers joining
-   * at once slow down only their own room, and refused peers would just retry.
+   * `isSlow` means that Durable Objects are responding slowly. Reads and writes are then restricted, but joins are not. A burst of joins
+   * slows down only the room being joined, and refused peers would just retry.
    */
   enter(priority: Priority, isSlow: boolean, nowMs: number, inFlightMax: number): number {
     const all = Object.values(this.#started)

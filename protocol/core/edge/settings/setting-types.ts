@@ -65,7 +65,7 @@ export function oneOf<Word extends string>(
 
 /**
  * Declares a text setting. `parse` returns undefined for invalid text, and the error message is then the setting's name followed by
- * `requirement`. The default goes through `parse` too, so it is always a value that an operator could have set.
+ * `requirement`. The default goes through `parse` too, so the default is always a value that an operator could have set.
  */
 export function text<Value>(
   description: string,

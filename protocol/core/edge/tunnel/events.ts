@@ -10,8 +10,7 @@ export const TUNNEL_EVENT_LENGTH_MAX = 2 * MIB
 /** The maximum length of one request from the client. Longer text continues in the next request. */
 export const TUNNEL_POST_LENGTH_MAX = 256 * KIB
 /**
- * Maximum number of bytes buffered by all tunnels of an isolate. Beyond that, the tunnel that has been lagging for the longest time is
- * closed.
+ * Maximum number of bytes buffered by all tunnels of an isolate. Beyond that, the edge closes the tunnel that has been lagging the longest.
  */
 export const TUNNELS_HELD_MAX = 16 * MIB
 

@@ -6,7 +6,10 @@
 export const TURN_REQUESTS_PER_SECOND = 1 / 5
 export const TURN_REQUESTS_BURST = 10
 
-/** Timeout for the service that issues TURN credentials. A client waits for less than this, and then connects without credentials. */
+/**
+ * Timeout for the service that issues TURN credentials. A client stops waiting sooner (`TURN_AWAITED_MS`), and connects without
+ * credentials.
+ */
 export const TURN_UPSTREAM_MS = 3_000
 /** The maximum size of the TURN service's response. Real responses are about 500 bytes. */
 export const TURN_UPSTREAM_BYTES_MAX = 16_384

@@ -5,8 +5,8 @@
 //          '1' ‖ base64url( HMAC( HMAC key; path up to this segment )[0..16) )   for any other text
 //   entry  iv 12 ‖ AES-256-GCM( values key; length of the key 2 ‖ key ‖ value; the encrypted key as associated data ) 16
 //
-// An entry is stored under its encrypted key, and fails to decrypt if it is moved to another key. An old entry that is restored under its
-// original key does decrypt, because nothing on the device can detect a rollback. IVs are random, which is safe for up to 2^32 writes per
+// An entry is stored under its encrypted key, and fails to decrypt if it is moved to another path. An old entry that is restored at its
+// original path does decrypt, because nothing on the device can detect a rollback. IVs are random, which is safe for up to 2^32 writes per
 // identity. That is ten writes per second for thirteen years.
 
 import { BoundedMap } from '../../base/bounded-map.ts'

@@ -5,9 +5,8 @@
 //   secrets  root seed 32 ‖ storage key 32
 //
 // We use AES-GCM because every WebCrypto implementation offers non-extractable keys for it. The id, the name and the
-// lock flag are authenticated, so a record cannot be opened under another name. The storage key is random and is not
-// part of any backup, so once an identity is forgotten, its stored entries are unreadable even to someone who has a
-// backup.
+// lock flag are authenticated, so a record cannot be opened under another name. The storage key is random and is not part of any backup.
+// Once an identity is forgotten, its stored entries are unreadable even to someone who has a backup.
 
 import { concat, utf8 } from '../../base/bytes.ts'
 import { PERSISTENT_IDENTITY_LABEL } from '../../crypto/contexts.ts'

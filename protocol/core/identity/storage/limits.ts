@@ -1,7 +1,7 @@
 // Limits for persistent identities.
 
 /**
- * Maximum length of an identity's name. In a file name, each character may be escaped as three, and file names are limited to 255
+ * Maximum length of an identity's name. Escaping the name for use as a file name can triple its length, and file names are limited to 255
  * characters.
  */
 export const IDENTITY_NAME_LENGTH_MAX = 64

@@ -8,8 +8,8 @@ export const TIMEOUT_MAX_MS = 600_000
 // ---- room passwords -------------------------------------------------------------------------------
 
 /**
- * How long a joining peer waits for the members' password proofs. After that, it ignores members that have not responded, which may have
- * disconnected.
+ * How long a joining peer waits for the members' password proofs. After that, it ignores members that have not responded, because they may
+ * have disconnected.
  */
 export const PROOF_WAIT_MS = 10_000
 /**
@@ -20,7 +20,8 @@ export const OTHER_PROOFS_WAIT_MS = 1_000
 export const CHALLENGE_RETRY_MS = 1_000
 export const CHALLENGE_RETRY_MAX_MS = 60_000
 /**
- * The minimum interval between proofs to one member, so that its challenges cannot exhaust our rate limit. Further challenges are dropped.
+ * The minimum interval between the proofs that we send to one member, so that answering its challenges cannot exhaust our rate limit.
+ * Further challenges are dropped.
  */
 export const PROOF_INTERVAL_MS = 500
 /** Maximum number of bytes buffered from a member until its proof arrives. This is enough for a handshake and the first broadcasts. */

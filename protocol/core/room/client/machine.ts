@@ -117,7 +117,7 @@ export type EndReason = 'left' | SocketEnd
 
 /**
  * A frame sent within this time after a message from the room is usually an acknowledgement, which gets no response. The socket has just
- * proved to be alive, so we skip the early ping, which would double the cost of receiving.
+ * proved to be alive, so we skip the early ping. Sending that ping would double the cost of receiving a message.
  */
 const REPLY_MS = 100
 
@@ -133,8 +133,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #hasConnected = false
   #hasJoined = false
   /**
-   * Members that appear before this time may have joined while we were offline. They would be missing from our new roster if they were
-   * reconnecting themselves.
+   * Members that appear before this time may have joined while we were offline. Such members can appear late, because a member that is
+   * itself reconnecting is missing from our new roster.
    */
   #offlineUntilMs = Number.NEGATIVE_INFINITY
   #receivedAtMs = Number.NEGATIVE_INFINITY
@@ -254,7 +254,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   /**
    * A room has no timers, so its members send `sweep` requests to make it remove members that have gone silent. The request replaces a ping
-   * and therefore adds no cost. Like a ping, it bypasses the send queue, which leaves part of the rate limit unused for this purpose.
+   * and therefore adds no cost. Like a ping, the request bypasses the send queue. The queue leaves enough of the rate limit unused to allow
+   * for that.
    */
   #sweep(socket: number): boolean {
     const others = this.roster.present
@@ -334,7 +335,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
   }
 
-  /** A ban ends the room and its links immediately, because the socket's close event can arrive seconds after this frame. */
+  /** Ends our membership and its links as soon as the ban frame arrives, because the socket's close event can come seconds later. */
   #banned(retryAfterMs: number, nowMs: number): void {
     this.#emit({ kind: 'blocked', retryAfterMs })
     const { socket } = this.#socket
@@ -346,8 +347,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     if (reason === 'closed') return this.roster.leave(address, 'left')
     if (reason === 'revoked') return this.roster.leave(address, 'revoked')
     if (this.#config.dropsLostMembers) return this.roster.leave(address, 'timeout')
-    // The room detects a dead connection later than the disconnected member does. Shorten the grace period by that difference, so that it
-    // ends at the same time for us and for the member.
+    // The room detects a dead connection later than the disconnected member does. Shorten the grace period by that difference, so that the
+    // period ends at the same time for us and for the member.
     const { presenceTimeoutMs = 0, keepAliveMs = 0 } = reason === 'vanished' ? (this.#lastWelcome ?? {}) : {}
     const elapsedMs = Math.max(0, presenceTimeoutMs - keepAliveMs - PONG_TIMEOUT_MS)
     return this.roster.miss(address, nowMs + RECONNECT_GRACE_MS - elapsedMs)

@@ -1,7 +1,7 @@
 // The members of a room as this client knows them. Only this module decides when a member is gone, and the only timeout that it applies is
 // the grace period for reconnecting.
 //
-// A member is `present` while the edge lists it. Otherwise it is missing, in one of two ways:
+// A member is `present` while the edge lists it. A member that is not present is missing, in one of two ways:
 //
 // - `unconfirmed`: our own socket is lost, so we cannot tell whether the member is still there.
 // - `absent`: the edge has reported that the member lost its socket, or has sent a roster without it.
@@ -143,7 +143,8 @@ export class Roster {
   }
 
   /**
-   * Records the state of the direct link. If only that link kept the member in the room, its grace period starts when the link goes down.
+   * Records the state of the direct link. If only that link kept the member in the room, the member's grace period starts when the link
+   * goes down.
    */
   setLinked(connectionId: string, isLinked: boolean, nowMs: number): RosterChange[] {
     const member = this.of(connectionId)
@@ -191,7 +192,7 @@ export class Roster {
     this.#startGrace('present', 'unconfirmed', nowMs)
   }
 
-  /** Records that a new roster is complete. Members missing from it may also be reconnecting, so their grace period starts now. */
+  /** Records that a new roster is complete. Members that it does not list may be reconnecting too, so their grace period starts now. */
   rosterComplete(nowMs: number): void {
     this.#startGrace('unconfirmed', 'absent', nowMs)
   }

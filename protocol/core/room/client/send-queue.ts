@@ -16,14 +16,14 @@ const RATE_SHARE = 0.9
 /** The fraction of the room's burst that we use. After a network stall, a second's worth of messages can arrive at once. */
 const BURST_SHARE = 0.5
 /**
- * Maximum token cost of a message, which equals that of a full batch of relayed frames. Only a message with a single expensive frame may
+ * Maximum token cost of a message. It equals the cost of a full batch of relayed frames. Only a message with a single expensive frame may
  * cost more.
  */
 const PART_PRICE_MAX = TOKEN_COST.message + TOKEN_COST.batchedFrame * (BATCH_FRAMES_MAX - 1)
 
 interface Waiting {
   readonly frame: Uint8Array
-  /** True if the room forwards the frame to all members, and charges for each of them. */
+  /** True if the room forwards the frame to all members, and charges us for each recipient. */
   readonly fansOut: boolean
 }
 

@@ -17,8 +17,8 @@ import type { Position, RepairRequest, Status } from './messages.ts'
 import { FORMER_MEMBERS_MAX } from './outbox.ts'
 
 /**
- * A gap usually closes by itself, because one path is only a little slower than the other. If it is still open after this delay, we request
- * a repair, and repeat the request with exponential backoff.
+ * A gap usually closes by itself, because the missing message is just taking a slightly slower path. If the gap is still open after this
+ * delay, we request a repair, and repeat the request with exponential backoff.
  */
 const REQUEST_AFTER_MS = 1_000
 const REQUEST_AFTER_MAX_MS = 8_000
@@ -47,8 +47,8 @@ export type InboxInput<Message> =
   /** Our socket is lost, so we may miss messages from these members until we have reconnected. */
   | { readonly kind: 'interrupted'; readonly members: readonly string[] }
   /**
-   * Nothing more will arrive from the member. `isBlocked` means that we have blocked it, so everything that it sends until we see it again
-   * is skipped.
+   * Nothing more will arrive from the member. `isBlocked` means that we have blocked the member, so we skip all of its messages until it
+   * reappears.
    */
   | { readonly kind: 'removed'; readonly member: string; readonly isBlocked: boolean }
   /** We are leaving the room. The inbox can be reused for the next join. */
@@ -130,8 +130,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       case 'status':
         return this.#status(this.#senderOf(input.member), input.status, nowMs)
       case 'returned': {
-        // No repair is requested from a member that has never sent a room-wide message, because it sends a status together with the first
-        // one.
+        // No repair is requested from a member that has never sent a room-wide message, because the member will send a status together with
+        // its first such message.
         const sender = this.#senderOf(input.member)
         sender.isRequestDeferred = sender.alias === undefined
         sender.mayHaveLostTail = !sender.isRequestDeferred
@@ -276,7 +276,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       sender.mayHaveLostTail = false
       this.#repairs.delete(sender)
     }
-    // The sender's first status may have been queued in the link during an outage, in which case it does not cover the frames lost
+    // The sender's first status may have been queued in the link during an outage, in which case the status does not cover the frames lost
     // in that outage.
     if (sender.isRequestDeferred && kind === 'status') sender.mayHaveLostTail = true
     sender.isRequestDeferred = false

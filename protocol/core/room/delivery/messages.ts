@@ -1,7 +1,8 @@
 // The messages that a room's outbox and inbox exchange. README.md explains the protocol.
 //
 // Each message is a sequence of CBOR values. A position is encoded as an array that precedes the application's message. Requests and
-// statuses travel on the link's service lane, so that they cannot be stuck behind the messages that are waiting for them.
+// statuses travel on the link's service lane, so that a repair is never stuck behind application messages that cannot be delivered without
+// it.
 
 import { concat } from '../../base/bytes.ts'
 import { encodeCbor } from '../../base/cbor.ts'

@@ -2,8 +2,8 @@
 // single broadcast frame, decides when a room-wide send has succeeded, and resends messages that members have missed.
 //
 // Invariants
-// 1. A room-wide send is settled at most once. It succeeds only if the edge or a member has confirmed it, or if we are in the room and
-//    nobody else is.
+// 1. A room-wide send is settled at most once. It succeeds only if the edge or a member has confirmed it, or if we are the only member of
+//    the room.
 // 2. A status never reports a message as lost while that message is still in the link's queue or on its way to the edge.
 // 3. A message is never resent to a member that joined after it was sent, and is never resent to the same member twice.
 // 4. A slow member never delays messages to other members.
@@ -99,7 +99,8 @@ interface MemberStream {
   /** The link messages that have no outcome yet, oldest first. */
   readonly pending: Set<LinkMessage>
   /**
-   * The serial number of the last message that was addressed only to this member. It is cleared once that message is known to have arrived.
+   * The serial number of the last message that was addressed only to this member. The field is cleared once that message is known to have
+   * arrived.
    */
   blockedBy: number | undefined
   /** The number of the newest room-wide message that the member may have missed, and that the link will not retransmit. */
@@ -163,8 +164,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   /**
-   * The members that may not yet know the number of their first message. The outbox of our next join must notify them, because a member
-   * that was disconnected may never notice that we left.
+   * The members that may not yet know the number of their first message. If we rejoin the room, the new outbox must notify these members,
+   * because a member that was disconnected may never notice that we left.
    */
   get uninformed(): FirstNumbers {
     const members = [...this.#former.values(), ...this.#members.values()].filter(
@@ -277,8 +278,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   #sendTo(member: Member, send: Send): void {
     const after = this.#countOf(send.stream)
-    // The message follows all earlier room-wide messages, even those that were not meant for this member, because they can still reach it.
-    // The status shows the member which of those messages it can skip.
+    // The message is ordered after all earlier room-wide messages. That includes those not meant for this member, because their frames can
+    // still reach the member. The status shows the member which of those messages it can skip.
     if (after > 0 && !member.isIntroduced) this.#sendStatus(member)
     this.#sendByLink(
       member,
@@ -312,7 +313,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     const bytes = withPosition([stream, number, []], data)
     for (const member of copied)
       this.#sendByLink(member, send, { isRoomWide: true, after: number - 1 }, bytes)
-    const copies = this.#effects.splice(effectsBefore) // A status must count the copies as pending, but should be sent before them.
+    const copies = this.#effects.splice(effectsBefore) // A status must count the copies as pending, but is sent before them.
     for (const member of members) {
       if (isFrame) streamOf(member, stream).uncertain = number
       if (!member.isIntroduced) this.#sendStatus(member)
@@ -431,7 +432,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     else member.needsStatus = true
   }
 
-  /** While link messages are pending, no status is needed: each of them shows the member any gap before it. */
+  /** No status is needed while link messages are pending, because each of those messages reveals any earlier gap to the member. */
   #sendStatusIfDue(member: Member): void {
     if (!member.needsStatus || member.statusesInFlight > 0 || this.#members.get(member.id) !== member) return
     const isWaiting = member.streams.some(

@@ -11,14 +11,14 @@
 // Members that were in the room before us skip `arriving`. The state `left` exists only after a deliberate leave, because the member's last
 // messages may still be on their way.
 //
-// In a small room, presence travels over the links. In a large one, that would take too many links, so each member publishes it in the
-// edge's roster instead. Every presence update carries the whole state and an increasing version number, so repeats and reordering are
-// harmless.
+// In a small room, presence travels over the links. A large room would need too many links for that, so each member publishes its presence
+// in the edge's roster instead. Every presence update carries the whole state and an increasing version number, so repeats and reordering
+// are harmless.
 //
 // Invariants
 // 1. A member's events are `join` (or `listed`), any number of `update`s, and `leave`, in that order.
-// 2. Each member has at most one deadline, whose meaning depends on its state. Changing the state replaces it.
-// 3. We keep retrying while a member lacks our newest presence or we have not received any from it, so presence always converges.
+// 2. Each member has at most one deadline, whose meaning depends on its state. A change of state replaces the deadline.
+// 3. We keep retrying until each member has our newest presence and has sent us its own, so presence always converges.
 // 4. Each held message is released or refused exactly once, and messages from the same sender keep their order.
 
 import type { Machine } from '../../base/machine-interface.ts'
@@ -37,8 +37,8 @@ const INTERVAL_MAX_MS = 2_000
 const RELIABLE_INTERVAL_MS = 250
 
 /**
- * Decides when changes to our own presence are sent. A cursor can move hundreds of times per second, so changes are coalesced. Most
- * travel as datagrams, where a lost packet delays nothing, and the last change is always repeated reliably.
+ * Decides when changes to our own presence are sent. A cursor can move hundreds of times per second, so changes are coalesced. Most changes
+ * travel as datagrams, so that a lost packet delays nothing. The last change is always repeated reliably.
  */
 class PresencePacer {
   /** `unconfirmed` means that the newest state has been sent only as a datagram. */
@@ -85,8 +85,8 @@ const LATE_REQUEST_MEMBERS_MAX = 2 * SMALL_ROOM_PEERS_MAX
 const LATE_REQUEST_MS = 12_000
 /**
  * How long messages from an unknown sender are held while we are disconnected from the room, since the sender may well be a member. This is
- * shorter than the sender's default timeout, so that its calls fail with the real cause instead of timing out. A longer wait would also
- * hold up the link's later acknowledgements.
+ * shorter than the sender's default timeout, so that the sender's calls fail with the real cause instead of timing out. A longer wait would
+ * also hold up the link's later acknowledgements.
  */
 export const CUT_OFF_STRANGER_WAITS_MS = 20_000
 /** Maximum total size of held messages. Further messages are refused. */
@@ -138,8 +138,8 @@ export type MembershipEffect<Held> =
       readonly presence: object
     }
   /**
-   * Nothing more will arrive from the member, so deliver its buffered messages. This precedes `leave`, unless the
-   * member left deliberately.
+   * Nothing more will arrive from the member, so deliver its buffered messages. This effect precedes `leave`, unless the member left
+   * deliberately.
    */
   | { readonly kind: 'silenced'; readonly member: string }
   | { readonly kind: 'leave'; readonly member: string }
@@ -182,8 +182,8 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
   /** The number of members, excluding those in the state `left`. */
   #count = 0
   /**
-   * At its deadline, an `arriving` member is announced and one that has `left` is forgotten. Any other member is sent
-   * our presence again.
+   * The deadline of each member. When it passes, an `arriving` member is announced, a member that has `left` is forgotten, and any other
+   * member is sent our presence again.
    */
   readonly #deadlines = new Map<Member, number>()
   readonly #newMembers = new Set<Member>()
@@ -303,15 +303,15 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
     member.reach = reach
     if (member.hasSaidGoodbye && reach !== 'edge')
       return void this.#effects.push({ kind: 'evict', member: member.id })
-    // Without the edge, the member cannot read our presence from the roster. Its response to our presence also shows whether it still
+    // Without the edge, the member cannot read our presence from the roster. Its response over the link also shows whether it still
     // considers us a member.
     if (reach === 'link') this.#presenceDue.add(member)
     if (reach === 'none' || before === 'none') this.#update(member)
   }
 
   #departed(member: Member, hasLeft: boolean, nowMs: number): void {
-    // A member that leaves immediately still gets a `join` event first. It may have sent messages, and if they are lost, its `leave` event
-    // is the only sign of that.
+    // A member that leaves immediately still gets a `join` event first. The member may have sent messages that were lost, and its `leave`
+    // event is then the only sign of the loss.
     if (member.state === 'arriving' && hasLeft) this.#announce(member, 'join')
     const wasAnnounced = member.state !== 'arriving'
     member.state = 'left'
@@ -394,7 +394,8 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
 
   #presence(member: Member, { version, presence, isRequest }: ReceivedPresence): void {
     const isFirst = member.version < 0
-    // Two members send each other their initial presence at the same time, so ours has already answered the member's first request.
+    // Two members send each other their initial presence at the same time, so the presence that we have already sent answers the member's
+    // first request.
     if (isRequest && !(isFirst && member.hasOurPresence)) this.#presenceDue.add(member)
     if (version <= member.version) return
     member.version = version

@@ -17,14 +17,14 @@ export const ROOM_PEERS_CEILING = 30_000
 export const CONNECTIONS_OF_PEER_MAX = 16
 
 /**
- * Maximum size of a member's metadata. It is stored in the socket attachment, which holds 16,384 bytes, and sent to every new member, which
- * adds up to 1 MiB in a room of 1,000. Larger metadata is refused as `too-large`.
+ * Maximum size of a member's metadata. The metadata is stored in the socket attachment, which holds 16,384 bytes. A new member receives the
+ * metadata of all others, which adds up to 1 MiB in a room of 1,000. Larger metadata is refused as `too-large`.
  */
 export const METADATA_BYTES_MAX = 1_024
 
 /**
- * Maximum size of the hello (the first handshake message) in a join. A real hello has 1,262 bytes. Small rooms forward it to their members
- * without storing it. A larger hello is refused as `too-large`.
+ * Maximum size of the hello (the first handshake message) in a join. A real hello has 1,262 bytes. Small rooms forward the hello to their
+ * members without storing it. A larger hello is refused as `too-large`.
  */
 export const HELLO_BYTES_MAX = 1_536
 
@@ -34,15 +34,15 @@ export const HELLO_BYTES_MAX = 1_536
 export const KEEP_ALIVE_MS = 10_000
 
 /**
- * Time after a member's last ping at which it expires. This tolerates two lost pings. The next sweep removes the member, at
+ * A member expires this long after its last ping. The timeout tolerates two lost pings. The next sweep removes the member, at
  * most 45 s after it disappeared.
  */
 export const PRESENCE_TIMEOUT_MS = 30_000
 
 /**
- * Approximate number of members that send a sweep instead of their next ping. In rooms up to this size, every member does, so one remaining
- * member is enough to remove the others. If half of a larger room disappears at once, the chance that no remaining member sweeps within 15
- * s is below 1 in 2,900.
+ * Approximate number of members that send a sweep instead of their next ping. In rooms up to this size, every member sends sweeps, so one
+ * remaining member is enough to remove the others. If half of a larger room disappears at once, the chance that no remaining member sweeps
+ * within 15 s is below 1 in 2,900.
  */
 export const SWEEPERS = 16
 
@@ -77,12 +77,16 @@ export const REFUSALS_PER_SECOND = 50
 // ---- slow readers ---------------------------------------------------------------------------------
 
 /**
- * Maximum number of bytes sent to a member that it has not reported as read. Cloudflare buffers without limit for a slow socket, so the
- * room needs its own bound. Beyond it, messages to the member are dropped, and the sender of a relayed message gets `undeliverable`.
+ * Maximum number of bytes that the room has sent to a member, and that the member has not yet reported as read. Cloudflare buffers without
+ * limit for a slow socket, so the room needs its own bound. Beyond this limit, messages to the member are dropped, and the sender of a
+ * relayed message gets `undeliverable`.
  */
 export const UNREAD_BYTES_MAX = 4 * MIB
 
-/** Joins, leaves and metadata are still sent up to this higher limit, beyond which the socket is closed as `slow-reader`. */
+/**
+ * Joins, leaves and metadata are still sent to a slow reader until its unread bytes reach this higher limit. Beyond that, the socket is
+ * closed as `slow-reader`.
+ */
 export const UNREAD_BYTES_CEILING = 5 * MIB
 
 /** Number of bytes after which a client reports how much it has read. It is a sixteenth of `UNREAD_BYTES_MAX`. */

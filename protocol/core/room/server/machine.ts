@@ -9,8 +9,8 @@
 //    `left`.
 // 4. Every message is charged to its sender, even a malformed one. A frame gets at most one error reply.
 //
-// The host stores the members, in socket attachments at the edge and in memory in the simulator. The machine reads only
-// the members that it needs, so relaying a frame in a room of 1,000 reads just two.
+// The host stores the members, in socket attachments at the edge and in memory in the simulator. The machine loads only the members that it
+// needs, so relaying a frame loads just two members, even in a room of 1,000.
 
 import { equalBytes } from '../../base/bytes.ts'
 import type { DropReason } from '../../base/drops.ts'
@@ -107,7 +107,7 @@ export type RoomInput =
     }
 
 export type RoomEffect =
-  /** Make the joining socket the member's connection. If it replaces a socket, close the old one. */
+  /** Make the joining socket the member's connection. If the member already has a socket, close the old one. */
   | { readonly kind: 'accept'; readonly member: Member }
   /** Send the joining socket a refusal, then close it. */
   | { readonly kind: 'refuseJoin'; readonly code: RefusalCode }
@@ -172,8 +172,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
         this.#remove(input.member, 'expelled', { code: 'slow-reader' })
         break
       case 'close': {
-        // A lease also ends when its renewal merely fails, so the member counts as `lost` and the others wait for it to reconnect. A member
-        // whose renewal is refused closes its own socket.
+        // A lease also ends when a renewal fails temporarily. The member therefore counts as `lost`, and the others wait for it to
+        // reconnect. A member whose renewal is refused closes its own socket.
         const { member, code, retryAfterMs } = input
         this.#remove(member, code === 'lease-ended' ? 'lost' : 'revoked', { code, retryAfterMs })
         break
@@ -207,7 +207,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#emit({ kind: 'sendAll', except: member, frame, lossy: false })
   }
 
-  /** Moves a member to a new socket. In a small room, the other members see a change only if its metadata differs. */
+  /** Moves a member to a new socket. In a small room, the other members are notified only if the member's metadata has changed. */
   #resume(member: Member, join: JoinFrame, nowMs: number): void {
     this.#removeExpired(nowMs, member)
     const metadataChanged = setMetadata(member, join.metadata.subarray(this.#originBytes), this.#originBytes)
@@ -215,7 +215,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#emit({ kind: 'accept', member })
     this.#welcome(member, { resumed: true, greeted: false })
     if (this.#members.count - this.#removed.size > SMALL_ROOM_PEERS_MAX) {
-      // Broadcasts may have been lost on the old socket. Announcing the member again triggers their repair.
+      // Broadcasts may have been lost on the old socket. Announcing the member again triggers the repair of those broadcasts.
       const frame = encode({ kind: 'joined', member, hello: NO_BYTES })
       this.#emit({ kind: 'sendAll', except: member, frame, lossy: false })
     } else if (metadataChanged) this.#announceMetadata(member)
@@ -277,7 +277,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     return this.#departures
   }
 
-  /** Removes all members but `except` whose last ping or sweep is older than the presence timeout. */
+  /** Removes every member whose last ping or sweep is older than the presence timeout. The member given as `except` is never removed. */
   #removeExpired(nowMs: number, except: Member | undefined): void {
     for (const member of this.#members.all()) {
       if (member === except || this.#removed.has(member)) continue
@@ -408,7 +408,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     return false
   }
 
-  /** Notifies the sender once of how long to wait, and removes the sender if it keeps sending. */
+  /** Sends one refusal that says how long to wait, and removes the sender if it keeps exceeding the limit. */
   #rateLimit(from: Member, refusedType: number, retryAfterMs: number, nowMs: number): void {
     this.#emit({ kind: 'drop', reason: 'rate-limited' })
     const refusals = take(from.refusalsPaidUntilMs, REFUSALS, 1, nowMs)

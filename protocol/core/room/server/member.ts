@@ -18,9 +18,12 @@ export interface Member extends RosterMember {
   tokensPaidUntilMs: number
   bytesPaidUntilMs: number
   refusalsPaidUntilMs: number
-  /** The end of the retry delay that was last sent to the member. It gets no further refusal before then. */
+  /** The end of the retry delay that was last sent to the member. The member gets no further `rate-limited` refusal before then. */
   refusedUntilMs: number
-  /** The room's departure record, as of the last time that it was saved in this member's attachment to survive hibernation. */
+  /**
+   * A possibly outdated copy of the room's departure record. It is saved in this member's attachment so that the record survives
+   * hibernation.
+   */
   departures: number
   departed: Uint8Array
 }

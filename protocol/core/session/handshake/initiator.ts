@@ -22,7 +22,7 @@ import { type Dropped, dropped, eraseSession, makeSession, type Session } from '
 
 /**
  * The first handshake message (M1) together with its secret key. M1 does not depend on the recipient, so a client can send it to a whole
- * room when it joins, and every member can answer at once. Each answer leads to separate keys.
+ * room when it joins, and every member can answer at once. Each answer produces a separate set of keys.
  */
 export interface Hello {
   readonly m1: Uint8Array
@@ -118,7 +118,7 @@ export class Initiator {
     if ('kind' in opened) return opened
     const { keys, h2, auth } = opened
     const peer = await isKeyOf(this.#suite.hash, this.#options.peer, auth.publicKey)
-    // Verify the peer's signature and create ours in parallel. Ours is sent only if the peer's is valid.
+    // Verify the peer's signature and create ours in parallel. Our signature is sent only if the peer's signature is valid.
     const [good, proof] = peer
       ? await Promise.all([this.#isSigned(auth, h2), this.#prove(m2, h2)])
       : [false, undefined]

@@ -1,5 +1,5 @@
-// Derives the keys of a handshake. `h1` to `h4` are the transcript hashes after each step. Each secret is expanded with
-// a label and with the transcript up to its first use.
+// Derives the keys of a handshake. `h1` to `h4` are the transcript hashes after each step. Each secret is derived with its own label and
+// with the hash of the transcript so far.
 //
 // Throughout this folder, independent operations are started in parallel. WebCrypto runs each operation on another thread, and on a page
 // that has just loaded, switching threads takes longer than the operation itself.
@@ -19,8 +19,8 @@ export const SIGN_RESPONDER = CONTEXTS.handshakeResponder
 export const SIGN_INITIATOR = CONTEXTS.handshakeInitiator
 
 /**
- * Labels for deriving three values from the shared secret: the master secret, and the keys that encrypt each peer's proof of identity (its
- * "box").
+ * Labels for the three values that are derived from the shared secret. One is the master secret. The other two are the keys that encrypt
+ * each peer's proof of identity (its "box").
  */
 const BOX_RESPONDER = utf8('waypost/1 box responder')
 const BOX_INITIATOR = utf8('waypost/1 box initiator')
@@ -35,7 +35,7 @@ const LINK_ID = utf8('waypost/1 link id')
 export const PATH_JOIN = utf8('waypost/1 path join')
 export const PATH_ACCEPT = utf8('waypost/1 path accept')
 
-/** Labels for deriving the next epoch's secret, and each channel's key and IV, from the current epoch's secret. */
+/** Labels for the values that are derived from an epoch's secret: the next epoch's secret, and each channel's key and IV. */
 export const RECORD_STEP = utf8('waypost/1 record step')
 export const RECORD_KEY = utf8('waypost/1 record key')
 export const RECORD_IV = utf8('waypost/1 record iv')
@@ -62,8 +62,8 @@ export function wipe(...secrets: readonly (Uint8Array | undefined)[]): void {
 }
 
 /**
- * Returns a copy of the secret and erases the original. It throws if the secret has already been erased. That prevents a secret from being
- * used twice, which would repeat nonces, and prevents keys from being derived from zeros.
+ * Returns a copy of the secret and erases the original. It throws if the secret has already been erased. Using a secret twice would repeat
+ * nonces, and using an erased secret would derive keys from zeros.
  */
 export function takeSecret(secret: Uint8Array): Uint8Array {
   if (secret.every((byte) => byte === 0)) throw new TypeError('this secret has already been taken or erased')

@@ -85,7 +85,10 @@ export function readM3(bytes: Uint8Array): Uint8Array | undefined {
   return isMessage('m3', bytes) ? bytes.subarray(COVERED.m3) : undefined
 }
 
-/** A peer's proof of identity, which consists of its public key and a signature made with that key. Its encrypted form is called a box. */
+/**
+ * A peer's proof of identity, which consists of its public key and a signature made with that key. The encrypted form of this proof is
+ * called a box.
+ */
 export interface Auth {
   readonly publicKey: Uint8Array
   readonly signature: Uint8Array

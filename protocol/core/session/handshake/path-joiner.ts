@@ -1,6 +1,6 @@
-// Adds a path to a link without another handshake. Each peer sends a MAC over the new channel's binding, keyed with the
-// link's path secret. The initiator assigns even path numbers and the responder odd ones. No number is used twice, so
-// records on different paths never share a key.
+// Adds a path to a link without another handshake. Each peer uses the link's path secret to compute a MAC over the new channel's binding,
+// and sends that MAC. The initiator assigns even path numbers and the responder odd ones. No number is used twice, so records on different
+// paths never share a key.
 
 import { concat, equalBytes, Reader } from '../../base/bytes.ts'
 import { equalMacs, type Suite } from '../../crypto/suite.ts'
@@ -13,8 +13,8 @@ import { type Dropped, dropped, other, type Role, type Session } from './session
 export const FIRST_PATH = 0
 const PATH_MAX = 0xffff
 /**
- * Maximum number of channels for which we remember the last join. To prevent replays, a join on any other channel must use a higher path
- * number than all the joins that we have forgotten.
+ * Maximum number of channels for which we remember the last join. To prevent replays, a join on a channel that we do not remember must use
+ * a higher path number than all the joins that we have forgotten.
  */
 const CHANNELS_MAX = 8
 

@@ -20,8 +20,8 @@ export type Role = 'initiator' | 'responder'
 export const other = (role: Role): Role => (role === 'initiator' ? 'responder' : 'initiator')
 
 /**
- * The result of a handshake. The record layer, the key updater and the path joiner each take their secrets from it, and each secret can be
- * taken only once.
+ * The result of a handshake. The record layer, the key updater and the path joiner each take their secrets from the session, and each
+ * secret can be taken only once.
  */
 export interface Session {
   readonly role: Role

@@ -16,7 +16,7 @@ export const HANDSHAKES_OF_PEER_BURST = 5
 export const HELD_RECORDS_MAX = 64
 export const HELD_RECORDS_BYTES_MAX = MIB
 /**
- * Maximum number of bytes per link that may wait for decryption, and the overhead that is counted for each record. The limit is more than
+ * Maximum number of bytes per link that may wait for decryption. Each record is counted with a fixed overhead. The limit is more than
  * an honest peer sends while a page is suspended. Further records are dropped.
  */
 export const OPENING_BYTES_MAX = 10 * MIB
@@ -27,8 +27,8 @@ export const RECORD_BODY_BYTES_MAX = MESSAGE_BYTES_MAX - 5 - 24
 export const DATAGRAMS_HELD_MAX = 32
 export const DATAGRAMS_HELD_MS = 3_000
 /**
- * Keys are replaced after this time, or after this number of bytes in both directions together. After that, an eavesdropper who has stolen
- * the old keys cannot decrypt new records.
+ * Keys are replaced after this time, or after this number of bytes in both directions together. Once the keys are replaced, an eavesdropper
+ * who has stolen the old keys cannot decrypt new records.
  */
 export const REKEY_MS = 600_000
 export const REKEY_BYTES = 64 * MIB

@@ -1,15 +1,15 @@
 // Decides when two peers run a handshake, which path carries it, and how the resulting keys are extended to their other
 // paths.
 //
-// The machine does no cryptography itself. Instead, it asks the host to begin a *task*, which is one side of a handshake (dial or answer)
-// or of adding a path (join or accept). It passes the peer's messages to that task with `feed` effects, and receives the outcome as a
-// `result` input. A handshake always runs over a relay path. Every other path, including a direct connection, is then added to the session
-// with a short exchange called a *join*. README.md covers the case where both peers dial at once.
+// The machine does no cryptography itself. Instead, it has the host begin a *task*. A task is one side of a handshake (dial or answer), or
+// one side of the exchange that adds a path (join or accept). The machine passes the peer's messages to that task with `feed` effects, and
+// receives the outcome as a `result` input. A handshake always runs over a relay path. Every other path, including a direct connection, is
+// then added to the session with a short exchange called a *join*. README.md covers the case where both peers dial at once.
 //
 // Invariants
 // 1. At most one session is current, and records are encrypted only under that session.
-// 2. We have at most one handshake in progress, and the peer at most one per path. Each is eventually established or
-//    abandoned.
+// 2. We have at most one outgoing handshake in progress, and at most one incoming handshake per path. Each handshake is eventually
+//    established or abandoned.
 // 3. A path's number, if it has one, always belongs to the current session.
 // 4. A message cannot tear down a working session or path unless its sender has proved that it holds the peer's keys.
 
@@ -25,16 +25,16 @@ import type { Role } from '../handshake/session.ts'
 const HANDSHAKE_RESEND_MS = 1_000
 const HANDSHAKE_RESEND_MAX_MS = 8_000
 /**
- * When both peers start a handshake at once, the side that wins the tie-break ignores the other side's handshake until it has sent its own
- * more often than this. It then assumes that its own messages are being lost, and responds.
+ * When both peers start a handshake at once, the side that wins the tie-break initially ignores the other side's handshake. Once the winner
+ * has sent its first message more than this number of times, it assumes that its messages are being lost, and responds to the other side.
  */
 const CROSSED_DIAL_TRIES = 2
 /**
- * After this number of unanswered attempts, which take 7 s in total, the handshake moves to another shared room if there is one, in case
- * the current room is losing messages.
+ * After this number of unanswered attempts, which take 7 s in total, the current room may be losing messages. The handshake then moves to
+ * another shared room, if there is one.
  */
 const DIAL_TRIES = 3
-/** Number of unanswered attempts to add a path, which take 7 s in total, after which the path is abandoned. */
+/** A path is abandoned after this number of unanswered attempts to add it. The attempts take 7 s in total. */
 const PATH_JOIN_TRIES = 3
 /** Peers repeat the handshake after this time, which limits how long a stolen session is useful. */
 export const SESSION_LIFE_MS = 24 * 3_600_000
@@ -52,8 +52,8 @@ interface KeyExchangeConfig {
 /** The result of a task. The host keeps each task's keys and state, and the machine knows only its number. */
 export type TaskResult =
   /**
-   * A message (M1, M2 or a join) that must be sent repeatedly until it is answered. `isSent` means that the room has already delivered it
-   * when we joined.
+   * A message (M1, M2 or a join) that must be sent repeatedly until it is answered. `isSent` means that the room already delivered the
+   * message when we joined.
    */
   | { readonly kind: 'send'; readonly bytes: Uint8Array; readonly isSent?: boolean }
   /** A reply to resend, because the peer repeated its own message. */
@@ -99,11 +99,11 @@ export type KeyExchangeEffect =
   | { readonly kind: 'feed'; readonly task: number; readonly bytes: Uint8Array }
   | { readonly kind: 'end'; readonly task: number }
   | { readonly kind: 'transmit'; readonly path: number; readonly bytes: Uint8Array }
-  /** Erase this session. A session's number is that of the task which established it. */
+  /** Erase this session. A session has the same number as the task that established it. */
   | { readonly kind: 'retire'; readonly session: number }
   /** From now on, records on this path belong to this session and use this path number. */
   | { readonly kind: 'attach'; readonly session: number; readonly path: number; readonly number: number }
-  /** Records may now be sent on this path. If `first` is set, send one immediately so that the peer can open its side too. */
+  /** Records may now be sent on this path. If `first` is set, send a record immediately so that the peer can open its side too. */
   | { readonly kind: 'open'; readonly path: number; readonly first: boolean }
   | { readonly kind: 'detach'; readonly path: number }
   /** The path is unusable. If it is a direct connection, it must be set up again. */
@@ -446,8 +446,9 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   #dialIfNeeded(): void {
     const { relay, isAnyOpen } = this.#paths
     if (!this.#isWanted || this.#dial !== undefined || relay === undefined) return
-    // Both peers may be answering an M1 that the other sent when it joined a room, and that the other will never continue. The tie-break
-    // winner therefore starts its own handshake unless it is already answering one on this path.
+    // Each peer sends an M1 when it joins a room, and may never continue that handshake. Both peers could then be answering such a
+    // handshake and wait for each other. The tie-break winner therefore starts its own handshake, unless it is already answering one on
+    // this path.
     if (this.#config.wins ? this.#answers.has(relay.id) : this.#answers.size > 0) return
     if (this.#session === undefined || this.#isStale) this.#beginDial(relay.id)
     else if (isAnyOpen) this.#isWanted = false
@@ -480,7 +481,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     if (path === undefined) return this.#unexpected()
     switch (type) {
       case 'm1':
-        // A handshake is bound to both peers' session ids in a room. A direct connection does not provide those, so it cannot carry a
+        // A handshake is bound to both peers' session ids in a room. A direct connection does not provide those ids, so it cannot carry a
         // handshake.
         return path.via === 'relay' ? this.#dialled(id, bytes) : this.#unexpected()
       case 'm2': {
@@ -501,7 +502,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     const known = this.#answers.get(path)
     if (known !== undefined && equalBytes(known.first, first)) return this.#feed(known.task, first)
     if (this.#dial !== undefined) {
-      // Both sides dialled. The tie-break winner's handshake continues, unless the peer does not seem to be receiving it.
+      // Both sides dialled. The tie-break winner's handshake continues, unless its messages do not seem to reach the other side.
       if (this.#config.wins && this.#dial.tries <= CROSSED_DIAL_TRIES) return
       // The winner never abandons its own handshake. The loser abandons its own as soon as the winner's M1 arrives on the same path.
       if (!this.#config.wins && this.#dial.path === path) this.#endDial()

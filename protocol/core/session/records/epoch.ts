@@ -1,6 +1,6 @@
 // The keys of one direction in one epoch. An epoch consists of a generation and a step. A key update starts a new
-// generation, and within a generation each step ratchets the secret forward with a one-way hash. All channels of a
-// direction step together, so an idle channel does not keep old keys alive.
+// generation, and within a generation each step ratchets the secret forward with a one-way hash. All channels in one direction advance to
+// the next step together, so an idle channel does not keep old keys alive.
 
 import { type AeadKey, type Hash, SIZES, type Suite } from '../../crypto/suite.ts'
 import { expand, RECORD_IV, RECORD_KEY, RECORD_STEP, wipe } from '../handshake/key-schedule.ts'

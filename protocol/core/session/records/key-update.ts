@@ -1,5 +1,5 @@
 // Updates the keys of a link. The initiator sends a new X-Wing public key in a record, the responder encapsulates a secret to that key, and
-// both mix the new secret into the old one. After that, stolen keys are useless to a passive attacker.
+// both sides mix the new secret into the old one. After the update, previously stolen keys are useless to a passive attacker.
 //
 // The responder accepts records under the new keys as soon as it has answered, but encrypts with them only after the initiator has used
 // them. The initiator switches both directions when it gets the answer. This order ensures that a record never arrives before its keys.
@@ -69,7 +69,9 @@ export class KeyUpdater {
     return nowMs - this.#sinceMs >= REKEY_MS || this.#layer.bytes >= REKEY_BYTES
   }
 
-  /** Returns the same offer until it is answered, so it can be repeated. Returns undefined if there is nothing to offer. */
+  /**
+   * Returns the same offer until the peer has answered, so that the offer can be resent. Returns undefined if there is nothing to offer.
+   */
   async offer(): Promise<Uint8Array | undefined> {
     if (this.#offered !== undefined) return this.#offered.body
     if (this.#role !== 'initiator' || this.#layer.closed || !this.#layer.settled) return undefined

@@ -23,8 +23,8 @@ interface Old {
 }
 
 /**
- * Keys that may decrypt a record. `chain` holds the ratchet steps from keys that we already have, and is empty if none
- * were needed. `after` is set if the chain starts from a generation that has been replaced.
+ * Keys that may decrypt a record. `chain` holds the keys that were derived by ratcheting forward from keys that we already have. It is
+ * empty if no ratchet step was needed. `after` is set if the chain starts from a generation that has been replaced.
  */
 interface Candidate {
   readonly keys: EpochKeys
@@ -168,7 +168,10 @@ export class RecordReceiver {
   }
 }
 
-/** The size of the replay window. Relays and data channels reorder far less than this, so an older record counts as lost. */
+/**
+ * The size of the replay window. Relays and data channels reorder records by far fewer positions than this, so a record older than the
+ * window counts as lost.
+ */
 export const WINDOW = 1024
 const WORD = 32
 

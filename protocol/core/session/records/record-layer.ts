@@ -86,8 +86,8 @@ export class RecordLayer {
   }
 
   /**
-   * Starts a new generation. If `peerHasIt` is true, we send with the new keys immediately, and otherwise once the peer
-   * has used them. Call this only while `settled` is true.
+   * Starts a new generation. If `peerHasIt` is true, we send with the new keys immediately. If it is false, we wait until the peer has used
+   * the new keys. Call this only while `settled` is true.
    */
   renew(traffic: Traffic, peerHasIt: boolean): void {
     if (this.#closed || !this.settled) {

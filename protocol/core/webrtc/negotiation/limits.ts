@@ -10,7 +10,7 @@ export const CHANNEL_HIGH_BYTES = MIB
 export const CHANNEL_LOW_BYTES = 256 * KIB
 
 /**
- * A direct connection is attempted once the relay has delivered the first messages, or after this time. Starting
+ * A direct connection is attempted once the relay has delivered the first messages, or after this time at the latest. Starting
  * earlier would compete with those messages for the network and the CPU.
  */
 export const DIRECT_WAITS_MS = 2_000
@@ -20,7 +20,7 @@ export const SMALL_ROOM_PEERS_MAX = 10
 /** Maximum number of direct connections to the application's peers. Further peers are reached through the relay. */
 export const CONNECTIONS_MAX = 20
 /**
- * A client with more direct connections than this declines those that only a feature needs. The connection pool has a lower limit by
- * default, which leaves capacity for incoming connections.
+ * A client with more direct connections than this declines new connections that only a feature needs. The connection pool has a lower limit
+ * by default, which leaves capacity for incoming connections.
  */
 export const FEATURE_LINKS_MAX = 28

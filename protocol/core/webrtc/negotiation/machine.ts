@@ -1,12 +1,12 @@
 // Establishes and maintains a WebRTC connection to one peer. It follows the perfect negotiation pattern that MDN
 // describes: when both peers send an offer at once, the one that is designated as *polite* withdraws its own.
 //
-// Signals travel through the room and can be lost, so offers and candidates are resent until they are answered. Each signal carries the id
-// of its connection and the number of its offer-answer round, which lets us ignore outdated signals. When an open connection stops working,
-// the machine first tries an ICE restart, and then a new connection with backoff. See README.md.
+// Signals travel through the room and can be lost, so offers and candidates are resent until they are answered. Each signal carries its
+// connection id and its offer-answer round, so that we can ignore outdated signals. When an open connection stops working, the machine
+// first tries an ICE restart, and then a new connection with backoff. See README.md.
 //
 // Invariants
-// 1. There is at most one connection, and inputs about any other are ignored.
+// 1. There is at most one current connection, and inputs about any other connection are ignored.
 // 2. When both peers send an offer at the same time, exactly one of the offers is answered.
 // 3. Every attempt eventually either opens or fails with a reason.
 // 4. A failed restart closes an open connection only if that connection was silent or disconnected.
@@ -35,7 +35,10 @@ export const OFFERS_PER_SECOND = 1 / 2
 export const OFFERS_BURST = 8
 /** ICE restarts if an open connection is disconnected for this long. */
 const ICE_RESTART_AFTER_MS = 1_500
-/** ICE is restarted this long after the link reports that the path has gone silent, which the link takes about a second to notice. */
+/**
+ * ICE is restarted this long after the link reports that the path has gone silent. The link itself takes about a second to notice the
+ * silence.
+ */
 const ICE_RESTART_SILENT_MS = 1_000
 /** An ICE restart counts as failed after this time. If the connection is still broken by then, it is closed and a new one is attempted. */
 export const RESTART_TIMEOUT_MS = 8_000
@@ -501,7 +504,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
    */
   #offeredAgain(c: Connection, offer: FrameOf<'offer'>, nowMs: number): void {
     if (c.answered?.round === offer.round) {
-      // The peer did not get our answer, and needs it before any newer offer from us.
+      // The peer did not receive our answer, and must receive it before any newer offer from us.
       if (c.answered.frame !== undefined) this.#send(c.answered.frame)
       if (c.offering === undefined) c.candidatesSent = 0
       return this.#sendCandidates(c, nowMs)

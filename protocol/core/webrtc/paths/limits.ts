@@ -14,12 +14,12 @@ export const PROBE_VALID_MS = 600_000
 export const TURN_SERVERS_NAMED = 32
 
 /**
- * The fraction of links that attempt a direct connection even when that kind of attempt has rarely succeeded, so that the edge notices if
- * it starts working.
+ * The fraction of links that attempt a direct connection even when that kind of attempt has rarely succeeded. These links let the edge
+ * notice when such attempts begin to succeed.
  */
 export const EXPLORED_SHARE = 1 / 20
 /**
- * Maximum number of connection attempts whose outcome a client reports to the edge, counting each kind of attempt once. Each report costs a
- * request.
+ * Maximum number of connection attempts whose outcome a client reports to the edge. Each kind of attempt is reported only once. Each report
+ * costs a request.
  */
 export const ATTEMPT_REPORTS_MAX = 3

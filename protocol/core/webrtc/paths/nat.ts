@@ -1,9 +1,9 @@
 // Infers the type of NAT from a browser's ICE candidates, and predicts which pairs of types cannot connect.
 //
-// Behind a NAT, a STUN server sees a different address from the device's own, which the browser reports as a srflx
-// candidate. If two servers see the same port, the NAT uses one port for all destinations, and peers can connect to it.
-// If they see different ports, the NAT is symmetric: each connection gets a new port that the peer cannot predict.
-// Browsers remove duplicate candidates, so if both servers responded and there is only one candidate, both must have seen the same port.
+// Behind a NAT, a device appears to a STUN server under a different address from its own. The browser reports that public address as a
+// srflx candidate. If two servers see the same port, the NAT uses one port for all destinations, and peers can connect to it. If they see
+// different ports, the NAT is symmetric: each connection gets a new port that the peer cannot predict. Browsers remove duplicate
+// candidates, so if both servers responded and there is only one candidate, both must have seen the same port.
 
 /** A web page cannot distinguish between the kinds of cone NAT. The type is `unknown` if fewer than two STUN servers answered. */
 export const NAT_TYPES = ['open', 'cone', 'symmetric', 'udp-blocked', 'unknown'] as const
@@ -29,7 +29,8 @@ export interface Gathered {
 const GLOBAL_IPV6 = /^[23][\da-f]{3}:/i
 
 export function natOf({ candidates, finished, errors, servers }: Gathered): NatType {
-  // A browser that has not even gathered its own addresses in time is busy, so this does not show that UDP is blocked.
+  // A browser that has not even gathered its own addresses in time is just busy, so the lack of candidates does not show that UDP is
+  // blocked.
   if (servers === 0 || (candidates.length === 0 && !finished)) return 'unknown'
   const mapped = candidates.filter(({ type }) => type === 'srflx')
   const isComplete = finished && errors === 0

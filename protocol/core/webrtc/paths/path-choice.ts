@@ -9,7 +9,7 @@ import { silentAfterMs } from '../../link/round-trip.ts'
 /** One percent of packet loss counts as this much additional round-trip time. */
 const LOSS_PERCENT_MS = 20
 /**
- * A pong that is this much slower than the previous one was probably retransmitted, since TCP and SCTP wait at least
+ * A pong whose round trip exceeds the previous one by this margin was probably retransmitted, since TCP and SCTP wait at least
  * this long before they retransmit.
  */
 const RETRANSMITTED_MS = 200
@@ -26,8 +26,9 @@ const MOVE_GAIN_MS = 10
 /** Number of consecutive comparisons that the unused path must win before the link switches to it. */
 const MOVE_WINS = 3
 /**
- * The intervals between comparisons. The shortest applies after the unused path has won a comparison. The middle one applies to a busy link
- * that uses the relay or is likely to switch to it. The longest applies otherwise.
+ * The intervals between comparisons. The shortest interval applies before the first comparison, and after the unused path has won one. The
+ * middle interval applies to a busy link that uses the relay or is likely to switch to it. The longest interval applies to other links that
+ * carry at least `COMPARE_AFTER_MESSAGES` messages. No comparisons run on idle links, or on direct paths that the relay cannot beat.
  */
 const COMPARE_SOON_MS = 300
 const COMPARE_OFTEN_MS = 2_000
@@ -40,8 +41,8 @@ const COMPARE_AFTER_MESSAGES = 32
 /** The round-trip time that is assumed if a pong never arrives. */
 const COMPARE_TIMEOUT_MS = 2_000
 /**
- * Above this throughput a link always uses WebRTC, because rooms limit the bandwidth of their members. Comparisons are paused during that
- * time, because pings would mostly measure the time spent behind the link's own data.
+ * Above this throughput a link always uses WebRTC, because rooms limit the bandwidth of their members. Comparisons are paused while the
+ * throughput is that high, because pings would mostly measure the time spent behind the link's own data.
  */
 const BULK_BYTES_PER_SECOND = 128 * KIB
 
@@ -189,7 +190,7 @@ export class PathChoice {
   }
 
   #otherWins(roundTripMs: PerPath): boolean {
-    // A single lost packet says nothing about the loss rate, so it is ignored.
+    // A single lost packet says nothing about the loss rate, so one loss is ignored.
     const lossOf = (path: PathName) => Math.max(0, this.#loss[path] - 1 / LOSS_COMPARISONS)
     const costOf = (path: PathName) => roundTripMs[path] + 100 * lossOf(path) * LOSS_PERCENT_MS
     const other = otherThan(this.path)

@@ -98,7 +98,10 @@ export function attemptKind(own: Profile, peer: Profile): string | undefined {
   return `${own.nat} ${Number.parseInt(peer.ticket, 10)} ${peer.nat}`
 }
 
-/** Returns why the attempt should be skipped, if it should. `rarelyWorking` lists the kinds of attempt that have rarely worked. */
+/**
+ * Returns the reason to skip the attempt, or undefined if there is none. `rarelyWorking` lists the kinds of attempt that have rarely
+ * worked.
+ */
 export function skipReason(
   own: Profile,
   peer: Profile,
