@@ -17,7 +17,7 @@ type Query = Readonly<Record<string, string | number | boolean | undefined>>
 
 export const isLocal = ({ hostname }: URL) => LOOPBACK.includes(hostname)
 
-/** Parses the address of an edge, and makes its path end with a slash. `example` shows the correct command if the address is invalid. */
+/** Parses the address of an edge, and makes its path end with a slash. If the address is invalid, the error shows `example` as a hint. */
 export function edgeUrl(text: string | undefined, example: string): URL {
   if (text !== undefined && /^https?:/.test(text) && URL.canParse(text))
     return new URL(text.replace(/\/*$/, '/'))
@@ -43,7 +43,7 @@ export class AdminApi {
   readonly url: URL
   readonly #token: string
 
-  /** `usage` is the command with an example of its arguments. */
+  /** `usage` is an example of the command and its arguments, which error hints show. */
   constructor(edge: string | undefined, usage: string) {
     const example = `ADMIN_TOKEN=… npx waypost ${usage}`
     this.url = edgeUrl(edge, example)

@@ -22,7 +22,7 @@ What this can cost
 
 const say = (text: string) => void process.stdout.write(`${text}\n`)
 
-/** Without a `folder`, Vite builds the site. `dryRun` builds and checks everything, and uploads nothing. */
+/** Deploys the project. If no `folder` is given, Vite builds the site. A dry run builds and checks everything, but uploads nothing. */
 export async function deploy(project: Project, folder: string | undefined, dryRun: boolean): Promise<void> {
   const site = folder === undefined ? await buildPage(project) : project.site(folder)
   const worker = project.hasWorker ? undefined : await writeWorker(project, 'deploy', site)
@@ -87,7 +87,7 @@ function knownSecrets(project: Project, config: readonly string[]): readonly str
   const { status, stdout, stderr } = wrangler(project, ['secret', 'list', ...config], 'pipe')
   if (status === 0) return (JSON.parse(stdout) as { name: string }[]).map(({ name }) => name)
   if (/Worker .* not found/.test(stderr)) return []
-  // wrangler cannot ask which account to use while we read its output.
+  // wrangler cannot prompt the user to choose an account, because we capture its output.
   if (stderr.includes('More than one account'))
     throw new CommandError(
       `Your login has several Cloudflare accounts:\n${stderr.match(/^.*`[\da-f]{32}`/gm)?.join('\n')}`,

@@ -16,8 +16,8 @@ import { readSettings, writeWorker } from './worker-config.ts'
 type Middleware = (incoming: IncomingMessage, response: ServerResponse, next: () => void) => void
 
 /**
- * Returns a plugin that makes Vite's development server route requests as a deployment would. A request is served from a file if there is
- * one, and otherwise by the Worker. If neither handles a page load, it gets 404.html or index.html. `worker` is the address of the
+ * Returns a plugin that makes Vite's development server route requests as a deployment would. A request is served from a matching file, or
+ * by the Worker if no file matches. A page load that neither handles gets 404.html or index.html. `worker` is the address of the
  * application's functions, if it has any.
  */
 function devRoutes(folder: string, worker: string | undefined) {
@@ -55,7 +55,7 @@ const EDGE_PORT = 8787
 const PORTS_TRIED_MAX = 20
 const WORKER_CHECK_MS = 200
 const METERS_EVERY_MS = 10_000
-/** Vite would otherwise serve these files, and with `--host` it would serve them to the whole network. */
+/** Files that Vite must not serve. By default it would, and with `--host` anyone on the local network could read them. */
 const SECRET_FILES = [`${DEV_VARS}*`, '**/.waypost/**', '**/.wrangler/**']
 
 export interface DevOptions {
@@ -174,7 +174,7 @@ function startBuiltEdge(project: Project, port: number): Promise<LocalEdge> {
 }
 
 async function startCloudEdge(project: Project, port: number): Promise<LocalEdge> {
-  // Locally, clients report their links every few seconds. The meters should show what a deployment would be billed.
+  // .dev.vars makes clients report every few seconds. We omit that setting, so that the meters show what a deployment would be billed.
   const { REPORT_EVERY_MS: _, ...local } = readDevVars(project.folder)
   const { vars = {} } = await readSettings(project)
   const { controls, close } = await startMiniflareEdge({
@@ -209,7 +209,7 @@ async function wranglerOptions(
     return [...shared, '--config', path, '--env-file', join(project.folder, DEV_VARS)]
   }
   if (site !== undefined) return [...shared, '--assets', site]
-  // wrangler does not start without the folder of its assets.
+  // wrangler fails to start if its assets folder does not exist.
   mkdirSync(await project.builtFolder('serve'), { recursive: true })
   return shared
 }
@@ -270,13 +270,13 @@ async function choosePort(requested: number | undefined): Promise<number> {
   )
 }
 
-/** Browsers try both addresses for "localhost", so both must be free. */
+/** Browsers resolve "localhost" to both an IPv4 and an IPv6 address, so the port must be free on both. */
 const isFree = async (port: number) => (await canListen(port, '127.0.0.1')) && (await canListen(port, '::1'))
 
 function canListen(port: number, host: string): Promise<boolean> {
   return new Promise((resolve) => {
     const server = createServer()
-    // Other errors count as free, because listening on ::1 always fails on a machine without IPv6.
+    // After any other error the port counts as free, because listening on ::1 always fails on a machine without IPv6.
     server.once('error', ({ code }: NodeJS.ErrnoException) =>
       resolve(code !== 'EADDRINUSE' && code !== 'EACCES'),
     )

@@ -7,7 +7,7 @@ import { edgeUrl, isLocal, quotaFailure, readJson, tokenFor } from './admin-api.
 import { CommandError } from './command-error.ts'
 import { type Credentials, type Nat, natKind, stunServers, tryTurn } from './stun.ts'
 
-/** A client's signatures include its time, and the edge refuses them if the clocks differ by more than this. */
+/** A client's signatures include a timestamp, and the edge refuses them if that differs from its own clock by more than this. */
 const CLOCK_TOLERANCE_S = 60
 const TIMEOUT_MS = 10_000
 

@@ -1,5 +1,6 @@
-// A proxy between test clients and their edge, which takes the role of Cloudflare's network. Each client has its own URL, whose path starts
-// with its number. That lets the gateway assign the client an IP address and a location, disconnect it, and count its pings.
+// A proxy between test clients and their edge, which takes the role of Cloudflare's network. Each client has its own URL, in which the path
+// starts with the client's number. That lets the gateway assign the client an IP address and a location, disconnect it, and count its
+// pings.
 
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, request, type Server, type ServerResponse } from 'node:http'
@@ -132,7 +133,10 @@ export class Gateway {
   }
 }
 
-/** Returns a reader for the bytes that a WebSocket client sends (RFC 6455, section 5.2). It reports short text messages. */
+/**
+ * Returns a reader for the bytes that a WebSocket client sends (RFC 6455, section 5.2). The reader calls `onText` for each short text
+ * message.
+ */
 function shortTextReader(onText: (text: string) => void): (chunk: Buffer) => void {
   const FINAL_TEXT_FRAME = 0x81
   let bytes = Buffer.alloc(0)

@@ -128,7 +128,7 @@ process.removeAllListeners('warning')
 const isPeer = process.argv[2] === 'peer'
 const running = isPeer ? peer(process.argv.slice(3)) : run()
 running.then(
-  // The peer command exits by itself, unless a socket is still waiting for an unresponsive edge.
+  // The peer process normally exits by itself. The timer ends it if a socket is still waiting for an unresponsive edge.
   () => (isPeer ? setTimeout(process.exit, PEER_EXIT_MS).unref() : process.exit()),
   (error: unknown) => {
     const isExpected =

@@ -12,12 +12,12 @@ import { OWN_PACKAGE, type PackageJson, type Project, readPackageJson, testedVer
 /** These tools are pinned to the versions that Waypost is tested with, because npm would choose older ones when it runs on an old Node. */
 const TOOLS = ['miniflare', 'node', 'vite', 'wrangler']
 
-/** npm runs a package's install scripts only if the application allows it, and these packages need theirs. */
+/** npm runs a package's install scripts only if the application allows it, and these packages do not work without their scripts. */
 const INSTALL_SCRIPTS = { node: true, workerd: true, esbuild: true }
 
 const IGNORED = ['node_modules/', 'dist/', '.waypost/', '.wrangler/', '.dev.vars']
 
-/** Writes the files of the example, then installs what they need. It throws rather than overwrite a file with one from the example. */
+/** Writes the files of the example, then installs what they need. Throws if any of the example's files already exists in the folder. */
 export function init(project: Project, example: string): void {
   if (!EXAMPLES.includes(example))
     throw new CommandError(`There is no example "${example}".`, `Choose one of ${EXAMPLES.join(', ')}.`)
@@ -87,7 +87,7 @@ function ownSource(folder: string): string | undefined {
 }
 
 function install(folder: string): void {
-  // The `node` that npx put first in PATH may be replaced by this installation.
+  // Remove the folders that npx added to PATH, because this installation may replace the `node` binary in them.
   const path = (process.env.PATH ?? '')
     .split(delimiter)
     .filter((entry) => !entry.endsWith(join('node_modules', '.bin')))

@@ -13,7 +13,7 @@ import { OWN_PACKAGE } from './project.ts'
 
 export const BUILT_EDGE = join(OWN_PACKAGE, 'dist', 'edge')
 
-/** workerd normally starts listening within 250 ms, so after this long we assume that it never will. */
+/** workerd normally starts listening within 250 ms, so after this timeout we assume that it has failed to start. */
 const START_TIMEOUT_MS = 20_000
 
 export interface EdgeConfig extends ClassConfig {

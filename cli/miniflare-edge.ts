@@ -203,8 +203,8 @@ function miniflareOptions(options: LaunchOptions): MiniflareOptions {
 }
 
 /**
- * Returns the module that runs the edge inside the platform. It imports `build.platform` as platform.js, and needs the flag
- * `unsafe_module`.
+ * Returns the module that runs the edge inside the platform. That module imports `build.platform` as platform.js, and needs the
+ * compatibility flag `unsafe_module`.
  */
 export function mainModule({ config, edge }: EdgeBuild, cloud: EdgeOptions['cloud']): string {
   const { bindings } = config.durable_objects

@@ -50,7 +50,7 @@ export function readPackageJson(folder: string): PackageJson | undefined {
   return existsSync(path) ? JSON.parse(readFileSync(path, 'utf8')) : undefined
 }
 
-/** Returns the version of a package that Waypost itself is tested with. */
+/** Returns the version of the given package that Waypost's own tests use. */
 export const testedVersion = (name: string) => readPackageJson(OWN_PACKAGE)?.devDependencies?.[name]
 
 export class Project {
@@ -60,7 +60,10 @@ export class Project {
     this.folder = resolve(folder)
   }
 
-  /** Creates a folder for Waypost's own files, which git ignores. Each command has its own, so that they can run at the same time. */
+  /**
+   * Creates a folder for Waypost's own files, which git ignores. Each command has its own folder, so that commands can run at the same
+   * time.
+   */
   workFolder(name: 'dev' | 'deploy' | 'state'): string {
     const path = join(this.folder, OWN_FOLDER, name)
     mkdirSync(path, { recursive: true })
@@ -81,7 +84,7 @@ export class Project {
     return config !== undefined && /(?:^|[{,])\s*"?main"?\s*[=:]/m.test(readFileSync(config, 'utf8'))
   }
 
-  /** The file of the application's functions, if it has one. */
+  /** The path of the file that defines the application's functions, if there is one. */
   get functions(): string | undefined {
     return this.#find(FUNCTIONS)
   }

@@ -5,8 +5,8 @@ import { cpSync, existsSync, readdirSync, readFileSync, rmSync, statSync, writeF
 import { join, posix } from 'node:path'
 
 /**
- * Returns the source of sw.js. `hashed` files are served from the cache. The `others`, including the start page, use the cache only if the
- * network fails. A new version waits until all tabs of the old one are closed, so that those tabs keep their files.
+ * Returns the source of sw.js. `hashed` files are served from the cache. The `others`, including the start page, are served from the cache
+ * only if the network fails. A new version waits until all tabs of the old one are closed, so that those tabs keep their files.
  */
 function serviceWorker(version: string, hashed: readonly string[], others: readonly string[]): string {
   return `// Made by \`npx waypost deploy\`. Put your own sw.js into the site to replace it.
@@ -122,7 +122,7 @@ function preloadsOf(html: string, page: string, files: readonly string[]): Prelo
     const address = /\s(?:src|href)=["']?([^"'\s>]+)/i.exec(tag)?.[1]
     if (address === undefined || !(isStyle || isModule || /^<script/i.test(tag))) return []
     const file = posix.resolve(posix.dirname(page), address)
-    // A browser uses the preloaded file only if it was requested in the same mode.
+    // A browser uses a preloaded file only if the preload has the same CORS mode as the tag that needs the file.
     const mode = isModule || /\scrossorigin/i.test(tag) ? '; crossorigin' : ''
     const link = `<${encodeURI(file)}>; rel=preload; as=${isStyle ? 'style' : 'script'}${mode}`
     return files.includes(file) ? { file, link } : []

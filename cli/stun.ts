@@ -87,7 +87,7 @@ function allocateRequest(attributes: readonly [number, Buffer][], key?: Buffer):
   const encoded = attributes.map(([type, value]) => encodeAttribute(type, value))
   const message = Buffer.concat([stunMessage(ALLOCATE), ...encoded])
   if (key === undefined) return withLength(message, 0)
-  // The signed length field must already include the signature itself.
+  // The signature covers the length field, so that field must already count the 24 bytes of the signature attribute.
   const signature = createHmac('sha1', key).update(withLength(message, 24)).digest()
   return Buffer.concat([message, encodeAttribute(MESSAGE_INTEGRITY, signature)])
 }

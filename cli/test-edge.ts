@@ -1,4 +1,4 @@
-// `waypost/test`: a complete edge for an application's tests, with a clock that they can move and Cloudflare's billing meters.
+// `waypost/test`: a complete edge for an application's tests, with an adjustable clock and a simulation of Cloudflare's billing meters.
 
 import { randomBytes } from 'node:crypto'
 import type { Controls } from '../protocol/testing/controls.ts'
@@ -10,8 +10,8 @@ export type { LaunchOptions as EdgeOptions }
 
 export interface TestEdge extends Controls, AsyncDisposable {
   /**
-   * The URL for `connect()`, in Node or in a browser. Each read returns a new URL for the same edge, so read it once per client. That is
-   * how `setOnline` tells clients apart. In the production-like mode, each URL also has its own IP address.
+   * The URL for `connect()`, in Node or in a browser. Each read returns a new URL for the same edge, so read it once per client.
+   * `setOnline` uses these URLs to tell clients apart. In the production-like mode, each URL also has its own IP address.
    */
   readonly url: string
   /** Returns a new URL whose requests come from this IP address. `cf` replaces fields of `request.cf`, such as `country` or `asn`. */
@@ -33,9 +33,10 @@ export interface TestEdge extends Controls, AsyncDisposable {
 export async function startEdge(options: LaunchOptions = {}): Promise<TestEdge> {
   const vars = {
     PASS_SECRET: randomBytes(32).toString('base64url'),
-    // Tests run without the internet.
+    // No STUN servers are configured, so that tests run without internet access.
     ICE_SERVERS: '[]',
-    // The production-like mode keeps the defaults of a deployment. Otherwise, all clients share one address.
+    // The production-like mode keeps the defaults of a deployment. In the plain mode, all clients share one IP address, so its allowance of
+    // free passes is raised.
     ...(!options.cloud && { NETWORK_VIEW: 'open', FREE_PASSES_PER_HOUR: 1_000_000 }),
     ...options.vars,
   }

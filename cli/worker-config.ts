@@ -1,5 +1,5 @@
-// Writes the Worker of an application that has none of its own, and its configuration for wrangler.
-// `deploy` uploads them, and `dev` runs them.
+// Generates a Worker and a wrangler configuration for an application that has no Worker of its own. `deploy` uploads them, and `dev` runs
+// them.
 
 import { writeFileSync } from 'node:fs'
 import { join, relative, sep } from 'node:path'

@@ -36,7 +36,7 @@ export class ChartPanel<Point extends { readonly atMs: number }> {
   readonly #note = make('p', { class: 'empty' })
   readonly #table: Table
 
-  /** With `isSparse`, each measured value gets a dot, and a chart's headline is the latest value that was measured. */
+  /** If `isSparse` is set, each measured value is drawn as a dot, and the number above a chart is the latest measured value. */
   constructor(id: string, specs: readonly ChartSpec<Point>[], isSparse = false) {
     this.#specs = specs
     this.#charts = specs.map((spec) => new Chart(spec, isSparse))

@@ -13,7 +13,7 @@ interface PageModule {
 
 interface PageEntry {
   readonly title: string
-  /** The page's stylesheet, as the build names it. */
+  /** The file name of the page's stylesheet in the build output. */
   readonly style?: string
   load(): Promise<PageModule>
 }

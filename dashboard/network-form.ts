@@ -29,7 +29,7 @@ export class NetworkForm {
     })
   }
 
-  /** Shows the network that the URL fragment names after the page. Returns that name, or undefined if it is invalid. */
+  /** Shows the network name that follows the page name in the URL fragment. Returns the network name, or undefined if it is invalid. */
   show(rest: string): string | undefined {
     const network = rest || DEFAULT_NETWORK
     if (!isNetworkName(network)) return void this.#showInvalid()

@@ -1,7 +1,7 @@
 // Maps the URL fragment to one of the dashboard's pages.
 
 export interface Page {
-  /** Called when the page is shown. `rest` is the decoded address after the page's name. */
+  /** Called when the page is shown. `rest` is the decoded part of the URL fragment that follows the page's name. */
   show(rest: string): void
   /** Called when the user switches to another page. The page should stop polling. */
   hide(): void

@@ -1,4 +1,4 @@
-// A data table that scrolls sideways on narrow screens, including by keyboard.
+// A data table that can be scrolled sideways on narrow screens, also with the keyboard.
 
 import { make } from './dom.ts'
 

@@ -1,5 +1,5 @@
-// The few things outside ECMAScript that every host has and the wire needs. Nothing else may be assumed here:
-// no clock, no timers, no sockets.
+// Declares the few globals beyond ECMAScript that every host provides and that protocol/ needs. Code in protocol/ must not use any others,
+// such as clocks, timers or sockets.
 
 declare class TextEncoder {
   encode(text?: string): Uint8Array<ArrayBuffer>

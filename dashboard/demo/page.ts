@@ -163,7 +163,7 @@ function describePath(via: Peer['via'], notDirect: string | undefined): string {
   return via === undefined ? 'Currently unreachable' : 'Relayed by the edge until a direct connection opens'
 }
 
-/** Returns the element that shows the delivery state. */
+/** Adds a message to the chat, and returns the element that shows its delivery state. */
 function addMessage(name: string, text: string, state: string): HTMLElement {
   const receipt = make('span', { class: 'receipt' }, state)
   const who = make(

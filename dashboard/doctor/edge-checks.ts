@@ -20,7 +20,7 @@ import { check, type Finding } from './finding.ts'
 
 const SOCKET_MS = 8_000
 /**
- * The doctor warns about a small clock error, which only affects displayed times. It fails on a large one, which makes the DHT
+ * The doctor warns about a small clock error, which only affects displayed times. A large error counts as a failure, because the DHT would
  * refuse our records.
  */
 const CLOCK_WARN_MS = 60_000
@@ -111,7 +111,8 @@ export async function socketFinding(network: string, identity: Identity, pass = 
 }
 
 /**
- * Tests the HTTP fallback. It works if the first event arrives while the tunnel is open, which fails behind proxies that buffer responses.
+ * Tests the HTTP fallback. The test passes if the first event arrives while the tunnel is still open. That does not happen behind a proxy
+ * that buffers responses.
  */
 async function hasTunnel(path: string, subprotocols: string[]): Promise<boolean> {
   const body = JSON.stringify({ path, subprotocols })

@@ -37,7 +37,7 @@ export function shortAddress(address: string): string {
   const parts = address.split('.')
   if (parts.length === 4) return `${parts[0]}.${parts[1]}.x.x`
   if (!address.includes(':')) return address
-  // The first half of an IPv6 address identifies a household, so less is shown.
+  // The first half of an IPv6 address identifies a household, so we show only the first two groups.
   return `${address.split(':').slice(0, 2).join(':')}:…`
 }
 

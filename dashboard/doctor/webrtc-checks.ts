@@ -97,7 +97,7 @@ export async function turnFinding(
 
 const LOOPBACK_MS = 10_000
 
-/** Measures a TURN-only connection within this page. Resolves to undefined if it fails. */
+/** Connects this page to itself through TURN, and resolves to the time until a message is echoed, or to undefined on failure. */
 async function loopback(servers: readonly IceServer[]): Promise<number | undefined> {
   const config: RTCConfiguration = { iceServers: servers as RTCIceServer[], iceTransportPolicy: 'relay' }
   const startedAtMs = performance.now()
@@ -129,7 +129,7 @@ async function loopback(servers: readonly IceServer[]): Promise<number | undefin
   }
 }
 
-/** Queues candidates in order until the receiver has a remote description. */
+/** Forwards ICE candidates from one connection to the other. They are queued until the receiver has a remote description. */
 function forwardCandidates(from: RTCPeerConnection, to: RTCPeerConnection): void {
   const early: RTCIceCandidate[] = []
   const add = (candidate: RTCIceCandidate) => void to.addIceCandidate(candidate).catch(() => {})

@@ -3,7 +3,10 @@
 
 const STORAGE_KEY = 'waypost-admin-token'
 
-/** Below a path such as /edge/, the dashboard shares its origin with a site, and every script of that site can read sessionStorage. */
+/**
+ * When it is served under a path such as /edge/, the dashboard shares its origin with a site, and every script of that site can read
+ * sessionStorage.
+ */
 export const HAS_OWN_ORIGIN = new URL('.', location.href).pathname === '/'
 
 let current = stored()

@@ -1,4 +1,5 @@
-// JSON requests to the edge that serves this dashboard. Both come from the same deployment, so responses are typed and not validated.
+// JSON requests to the edge that serves this dashboard. The dashboard and the edge are deployed together, so responses are not validated at
+// runtime.
 
 import { duration } from '../format.ts'
 import { sanitize } from '../untrusted-text.ts'

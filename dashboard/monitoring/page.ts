@@ -1,7 +1,7 @@
 // The Network page: a network's status, topology and history. It polls while it is visible, and sends no requests while it is hidden.
 //
 // Every request wakes a Durable Object, so only the health is polled often: every 30 s by default. The topology is reloaded when the health
-// shows a change, and everything else on every fourth poll. That makes at most 330 requests an hour.
+// shows a change, and all data is reloaded on every fourth poll. That adds up to at most 330 requests an hour.
 
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'

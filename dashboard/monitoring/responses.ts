@@ -1,4 +1,4 @@
-// The response types of the /network/ routes. The edge serves this dashboard itself, so both always have the same version.
+// The response types of the /network/ routes. The edge serves this dashboard itself, so the two are always on the same version.
 
 import type { NetworkHealth as Health } from '../../protocol/monitoring/health.ts'
 import type { Topology as Graph } from '../../protocol/monitoring/topology.ts'

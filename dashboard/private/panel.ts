@@ -1,4 +1,4 @@
-// Shows how many hops and users a network's private routes have. Showing anything more could weaken their anonymity.
+// Shows how many hops and users a network's private routes have. Showing anything more could weaken the users' anonymity.
 
 import { make, panel, setText } from '../dom.ts'
 import { requestJson } from '../edge/request.ts'

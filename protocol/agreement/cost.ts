@@ -12,8 +12,8 @@ const cost = (rows: number, bytes: number): Cost => ({ rows, bytes, retentionDay
 /** The cost of creating an agreement, which covers the edge's key, the founding record and an entry in the backup catalog. */
 export const NEW_AGREEMENT_COST = cost(8, 24_576)
 /**
- * Rows budgeted per decision. They cover the proposal, its offers and lock, the decision, the key's entry and index, the record
- * of the current decision number, a possible ban, and the related deletions.
+ * Rows budgeted per decision. They cover writing and deleting the proposal, its offers and its lock. They also cover the decision, the
+ * key's entry and index, the current decision number and a possible ban.
  */
 const DECISION_ROWS = 16
 

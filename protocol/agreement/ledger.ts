@@ -124,7 +124,7 @@ export class Ledger {
     this.#entries = entries
   }
 
-  /** True for a network's agreement, which the edge founds and whose members the edge proposes. */
+  /** True for a network-wide agreement. The edge founds such an agreement and proposes its members. */
   get isOfNetwork(): boolean {
     return this.founding.proposer === this.edge
   }
@@ -195,7 +195,7 @@ export class Ledger {
   }
 }
 
-/** Returns the maximum number of a network's members that one decision may add or remove. */
+/** Returns how many members one decision may add to or remove from a network-wide agreement. */
 export const changesMax = (members: number): number => Math.max(1, Math.floor(members / 10))
 
 function isValid(key: string, value: unknown): boolean {

@@ -23,7 +23,7 @@ export const openProposalsMax = (members: number): number => (members > TWO_PHAS
 
 /** How long members wait for the leader of a round. This is enough for many round trips, but is still a tolerable delay for a user. */
 export const LEADER_TIMEOUT_MS = 5_000
-/** Upper bound on the leader timeout, which grows while no progress is made. */
+/** The leader timeout grows while no progress is made, up to this maximum. */
 export const LEADER_TIMEOUT_MAX_MS = 60_000
 
 /**
@@ -35,6 +35,6 @@ export const AGREEMENT_FRAME_BYTES_MAX = 600 * KIB
 export const CHECKPOINT_PAGE = 16
 /** Maximum number of sockets per peer. A peer opens one socket per tab, and exceeding the limit closes its oldest socket. */
 export const PEER_SOCKETS_MAX = 8
-/** Maximum number of bytes buffered for slow readers before sockets are closed. This is half of a Durable Object's memory. */
+/** Maximum number of bytes that an object buffers for slow readers before it closes sockets. This is half of a Durable Object's memory. */
 export const AGREEMENT_UNREAD_MAX = 64 * MIB
 export const AGREEMENT_PING_MS = 20_000

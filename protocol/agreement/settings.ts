@@ -57,8 +57,8 @@ export function settingOfRoom(env: RoomLists, room: string): keyof RoomLists | u
 }
 
 /**
- * Each password of a room has its own agreement. A line break separates the room's name from the password's tag, because it
- * cannot occur in a room name.
+ * Each password of a room has its own agreement. The room's name and the password's tag are separated by a line break, a character that
+ * room names cannot contain.
  */
 export function agreementObjectName(network: string, room: string, tag: string): string {
   return roomObjectName(network, room) + (tag && `\n${tag}`)

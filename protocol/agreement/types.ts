@@ -1,5 +1,5 @@
-// The messages of an agreement. Hosts verify all signatures before passing a message to a machine, and create the signatures that
-// the machine requests.
+// The messages of an agreement. Hosts verify all signatures before passing a message to a machine, and sign ballots at the machine's
+// request.
 
 /** A signed proposal. */
 export interface Vertex {

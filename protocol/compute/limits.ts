@@ -7,7 +7,7 @@ import { MIB } from '../core/base/units.ts'
  * larger data fails with `too-large`.
  */
 export const DATA_BYTES_MAX = 64 * MIB
-/** Maximum number of peers in one room that compute together, which corresponds to a 16 by 16 grid. Further peers are ignored. */
+/** Maximum number of peers that can compute together in one room. That many peers form a 16 by 16 grid. Further peers are ignored. */
 export const PEERS_MAX = 256
 
 /**

@@ -7,7 +7,7 @@ const ALERT_REPEAT_MS = HOUR_MS
 /** A failed webhook notification is retried at this interval, until an hour after the alert has ended. */
 const ALERT_RETRY_MS = 20_000
 /**
- * Maximum number of active alerts with the same name. Alerts about further subjects are merged into the last one, so that an
+ * Maximum number of active alerts with the same name. Alerts about further subjects are merged into the newest of these alerts, so that an
  * attacker cannot flood the webhook.
  */
 const ALERT_SUBJECTS_MAX = 8

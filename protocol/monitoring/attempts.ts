@@ -1,19 +1,19 @@
-// Determines which direct connection attempts almost never succeed, for each pair of providers and NAT types, so that clients can skip
-// them. Clients can lie, so their reports count as votes: each address prefix has one vote per pair, whichever end of the attempt it was
-// on.
+// Finds the pairs of network providers and NAT types between which direct connections almost never succeed, so that clients can skip those
+// attempts. Clients can lie, so their reports count as votes: each address prefix has one vote per pair, whichever end of the attempt it
+// was on.
 
 import type { Payer } from '../core/edge/budget/budget.ts'
 import type { NatType } from '../core/webrtc/paths/nat.ts'
 
 /**
- * Clients skip attempts for a pair of providers and NAT types if its success rate is below this fraction over at least the
- * following number of attempts.
+ * Clients skip attempts for a pair of providers and NAT types if the pair's success rate is below this fraction. The rate must be based on
+ * at least `HOPELESS_ATTEMPTS_MIN` attempts.
  */
 const HOPELESS_BELOW_SHARE = 0.05
 const HOPELESS_ATTEMPTS_MIN = 20
 /** Half-life of the weight of a reported attempt. */
 export const ATTEMPT_HALF_LIFE_MS = 3_600_000
-/** Maximum number of votes stored per pair. A vote takes 80 bytes. Beyond that, the oldest vote is dropped. */
+/** Maximum number of votes stored per pair, at 80 bytes each. Beyond this limit, the oldest vote is dropped. */
 export const ATTEMPT_VOTES_MAX = 128
 
 export interface AttemptEnd {
@@ -37,7 +37,7 @@ export interface Vote {
   readonly atMs: number
 }
 
-/** Returns the key of the attempt's row in the table, which is the same from both ends. */
+/** Returns the key of the attempt's row in the table. The key is the same whichever end reports the attempt. */
 export function pairOf({ ends }: Attempt): string {
   return ends
     .map(({ provider, nat }) => `${provider} ${nat}`)
@@ -73,7 +73,8 @@ export function withVote(votes: readonly Vote[], { ends, opened }: Attempt, nowM
 }
 
 /**
- * Returns the time until which attempts for the pair should be skipped, given that votes decay. Returns 0 if they should not be skipped.
+ * Returns the time at which the pair's votes will have decayed too far to justify skipping attempts. Returns 0 if they do not justify it
+ * now.
  */
 export function hopelessUntilMs(votes: readonly Vote[], nowMs: number): number {
   const weightOf = (some: readonly Vote[]) =>

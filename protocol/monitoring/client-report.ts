@@ -7,8 +7,8 @@ import { REPORT_LINKS_MAX } from './limits.ts'
 /** Reported round-trip times are capped at this value. The next value, 0xffff, means unknown. */
 export const REPORT_RTT_MAX_MS = 65_534
 /**
- * Maximum number of seconds of a client's online or offline time that one report can contribute. A report also counts at most
- * `CLIENT_EVENTS_MAX` events of each kind.
+ * Maximum online or offline time that one report can add to the totals, in seconds. A report also counts at most `CLIENT_EVENTS_MAX` events
+ * of each kind.
  */
 const CLIENT_SECONDS_MAX = 900
 const CLIENT_EVENTS_MAX = 20
@@ -131,6 +131,6 @@ export const tryDecodeReport = (bytes: Uint8Array): ClientReport | undefined =>
  */
 export function pairRank(ours: Uint8Array, theirs: Uint8Array): number {
   const word = (id: Uint8Array) => new DataView(id.buffer, id.byteOffset, id.length).getUint32(id.length - 4)
-  // The multiplication scrambles the order. Without it, peers with similar ids would all report the links among themselves.
+  // The multiplication scrambles the order. With XOR alone, peers with similar ids would all report the links among themselves.
   return Math.imul(word(ours) ^ word(theirs), 0x9e37_79b1) >>> 0
 }

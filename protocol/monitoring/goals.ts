@@ -6,7 +6,8 @@ import { countOf, countsOf, labelsOf, percentileOf, ratesOf, regionsOf, shareOf 
 const GOALS = { edgeRttMs: 50, errors: 0.001, availability: 0.9999, linkRttMs: 100, loss: 0.001 }
 const THRESHOLDS = { edgeRttMs: 150, errors: 0.01, availability: 0.999, loss: 0.01, split: 0.1 }
 /**
- * Minimum number of failed requests, failed messages, partitioned rooms, or interrupted clients in one minute before an alert is raised.
+ * Minimum number of events needed to raise an alert. Depending on the alert, the events are failed requests, reports of lost messages,
+ * partitioned rooms, or clients interrupted within one minute.
  */
 const ALERT_EVENTS_MIN = 10
 /** Minimum number of samples from a region before a latency alert is raised. */

@@ -1,4 +1,4 @@
-// Computes the responses of /network/health and /network/queue/stats from a network's metrics, including its health status.
+// Uses a network's metrics to compute its health status, and the responses of /network/health and /network/queue/stats.
 
 import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
 import { HOUR_MS, MINUTE_MS } from '../core/base/units.ts'
@@ -102,8 +102,8 @@ function trafficOf(counts: Metrics, divisor = 1) {
 
 /**
  * Returns a point for each minute since the first report. Rooms send their counts once per period, so traffic is a moving average over that
- * time. The stored gauges count a peer once for each of its rooms, so they are multiplied by the current `peersPerMember` ratio
- * to estimate the number of distinct peers.
+ * time. The stored gauges count a peer once for each of its rooms, so we estimate the number of distinct peers by multiplying that count by
+ * the current `peersPerMember` ratio.
  */
 function historyOf(minutes: readonly Minute[], peersPerMember: number, everyMs: number, nowMs: number) {
   const sampled = minutes.filter(({ gauges }) => gauges !== null)
@@ -158,7 +158,7 @@ function successRate({ delivered, failed }: Pick<Evidence, 'delivered' | 'failed
   return delivered + failed < SUCCESS_MESSAGES_MIN ? null : delivered / (delivered + failed)
 }
 
-/** `sum` adds up the gauges of all mailboxes (`gauges` in protocol/mail/mailbox/machine.ts). */
+/** `sum` is the total of all mailboxes' gauges (`gauges` in protocol/mail/mailbox/machine.ts). */
 export function queueStatsOf(sum: Metrics, nowMs: number) {
   const flowOf = (priority?: Priority) => ({
     depth: countOf(sum, 'depth', priority),

@@ -2,17 +2,20 @@
 
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../core/base/units.ts'
 
-/** A client without links or messages reports only once in this number of periods, to avoid waking a room that has a single member. */
+/**
+ * A client without links or messages reports less often, so that it rarely wakes a room in which it is alone. This is its reporting
+ * interval, in periods.
+ */
 export const REPORT_SILENT_PERIODS = 3
 /**
- * Maximum number of links per report, which is also the default size of the connection pool. If there are more, `pairRank` selects which to
- * report.
+ * Maximum number of links per report, which is also the default size of the connection pool. If a client has more links, `pairRank` selects
+ * which to report.
  */
 export const REPORT_LINKS_MAX = 24
 
 /**
- * A room that stops reporting, for example after a crash, is removed after this time. The time is long enough for a quiet room to
- * miss one report.
+ * A room that stops reporting, for example after a crash, is removed from the metrics after this time. That is long enough for a quiet room
+ * to miss one report.
  */
 export const roomLifetimeMs = (everyMs: number) =>
   Math.max(MINUTE_MS, (2 * REPORT_SILENT_PERIODS + 1) * everyMs)
@@ -22,7 +25,9 @@ export const roomLifetimeMs = (everyMs: number) =>
  */
 export const spanOfReportsMs = (everyMs: number) => Math.max(1, Math.round(everyMs / MINUTE_MS)) * MINUTE_MS
 
-/** An event stream ends after this time and the client reconnects, so a closed page cannot hold a stream open for longer. */
+/**
+ * An event stream ends after this time and the client reconnects, so the stream of a page that was closed does not stay open indefinitely.
+ */
 export const WATCH_FOR_MS = 300_000
 
 /** How long the history is retained at each resolution. */

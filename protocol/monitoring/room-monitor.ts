@@ -1,8 +1,8 @@
 // Decides what a room reports to the metrics service: its members, the links that they reported, and its counts.
 //
-// A room reports whenever its members change, and otherwise at its first event after a reporting period has passed. Counts are attached
-// only once per period and when the room empties, because they make the service write a second row. Rooms hibernate between events, so all
-// of this class's state is plain JSON that the host stores in the attachments of the members' sockets.
+// A room reports whenever its members change. If they do not change, it reports at its first event after a reporting period has passed.
+// Counts are attached only once per period and when the room empties, because they make the service write a second row. Rooms hibernate
+// between events, so all state is plain JSON, which the host stores in socket attachments.
 
 import { addMetric, addMetrics, type Metrics, type SourceState } from '../core/edge/metrics.ts'
 import type { Region } from '../core/edge/regions.ts'
@@ -13,10 +13,11 @@ import { addRoundTrip } from './metrics.ts'
 import type { Link, RegionName, RoomDetail } from './topology.ts'
 
 /**
- * A report is dropped if it follows the previous one by less than this fraction of the period. Honest clients wait at least 0.75 periods.
+ * A client's report is dropped if less than this fraction of the reporting period has passed since its previous report. Honest clients wait
+ * at least 0.75 periods.
  */
 const REPORT_EARLIEST = 0.5
-/** Number of periods after which the links of a client that has stopped reporting are dropped. */
+/** A client's links are dropped if it has not reported for this number of periods. */
 const LINK_LIFETIME_PERIODS = 3
 /**
  * A report contributes at most this many messages to the totals, so that one dishonest client among a hundred busy ones shifts
@@ -105,7 +106,7 @@ export class RoomMonitor {
   }
 
   /**
-   * Merges the reports from both ends of each link. A link counts as direct only if both ends report that, and the shorter round-trip time
+   * Merges the reports from both ends of each link. A link counts as relayed if either end says so. The shorter of the two round-trip times
    * is used, so that a single peer cannot make a link look slow.
    */
   #links(listed: readonly MonitoredMember[], nowMs: number): Link[] {
@@ -151,8 +152,8 @@ export function addClientCounts(sum: Metrics, report: ClientReport, region: stri
 }
 
 /**
- * Describes the links of a room and the shape of its graph. A link that only one end reported counts as `oneSided` and is otherwise
- * ignored.
+ * Describes the links of a room and the shape of its graph. A link that only one end reported is counted as `oneSided` and left out of all
+ * other metrics.
  */
 export function linkMetrics({ members, links }: RoomDetail): Metrics {
   const metrics: Metrics = {}

@@ -27,7 +27,7 @@ export interface MetricsApi {
   connections(network: string): number
   topology(network: string, limit: number): Topology
   peer(network: string, id: string): ReturnType<typeof findPeer>
-  /** Returns the metrics and alerts of all networks together, for the range whose last step contains `untilMs`. */
+  /** Returns the combined metrics and alerts of all networks. The time range ends with the step that contains `untilMs`. */
   deployment(range: RangeName, untilMs?: number): DeploymentView
 }
 

@@ -35,7 +35,7 @@ export interface Topology {
   readonly links: { a: number; b: number; path: Path; rttMs: number | null; oneSided?: true }[]
 }
 
-/** Returns the region of each distinct peer by its id, and how many members are not listed by id. */
+/** Returns a map from each peer's id to its region, and the number of members that rooms counted without listing their ids. */
 export function distinctPeers(rooms: Iterable<ReportedRoom>) {
   const regions = new Map<string, RegionName>()
   let unlisted = 0

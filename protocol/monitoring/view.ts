@@ -29,7 +29,7 @@ export function rangeView(
   nowMs: number,
 ) {
   const { stepMs, points: length } = RANGES[range]
-  // Clients report once per period, so their number is averaged over at least that time.
+  // Clients report once per period, so the number of clients is averaged over at least one period.
   const averaged = Math.ceil(spanOfReportsMs(everyMs) / stepMs)
   const watched = Array.from({ length }, (_, step) =>
     countOf(steps.get(fromMs + step * stepMs) ?? {}, 'watchedMs'),

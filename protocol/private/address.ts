@@ -14,7 +14,7 @@ export const ADDRESS = t.record({
   accessKey: t.bytes(SIZES.hash),
   delivery: peerIdCodec,
   prekey: t.bytes(SIZES.kemPublicKey),
-  /** The expiry time in seconds since 1970. Of two addresses for the same mailbox, the newer one expires later. */
+  /** The expiry time in seconds since 1970. If two addresses name the same mailbox, the one that expires later is newer. */
   endSeconds: t.u32,
 })
 export type PrivateAddress = t.Infer<typeof ADDRESS>

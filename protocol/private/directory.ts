@@ -24,7 +24,7 @@ export interface ListedHop extends Hop {
   readonly records: readonly string[]
 }
 
-/** A hop's request to be listed. Without `layer`, the directory chooses one. */
+/** A hop's request to be listed. If `layer` is omitted, the directory chooses the layer. */
 export interface HopApplication {
   readonly layer?: Layer | undefined
   readonly users: number
@@ -32,9 +32,9 @@ export interface HopApplication {
 }
 
 export interface HopList {
-  /** The current time on the edge's clock, which all peers use to count ticks. */
+  /** The current time on the edge's clock. All peers count ticks by that clock. */
   readonly atMs: number
-  /** When the edge took this snapshot of the list, which it serves to all peers until the next one. */
+  /** When the edge took this snapshot of the list. All peers receive the same snapshot until the edge takes a new one. */
   readonly frozenAtMs: number
   readonly tickMs: number
   /** Number of ticks for which a hop's key is valid. */
@@ -50,7 +50,7 @@ export function hopsIn<Each extends Hop>(hops: readonly Each[], layer: Layer): E
 
 /**
  * Returns the smallest layer with a free slot for a new hop. One autonomous system may hold up to a third of
- * a layer, and always at least one slot.
+ * a layer, but its first hop in a layer is exempt from that limit.
  */
 export function layerFor(hops: readonly Hop[], asn: number, wanted?: Layer): Layer | undefined {
   const hasSlot = (layer: Layer) => {

@@ -20,17 +20,16 @@ export const POLL_TICKS = 6
 /** The directory removes a hop that has missed three renewals. */
 export const LISTED_TICKS = 3 * POLL_TICKS
 /**
- * The edge freezes the hop list for `POLL_TICKS` at a time. Users switch to a new list this long after the start of its period,
- * by which time the hops have connected to each other. All users switch in the same tick, so that a hop cannot tell them apart by
- * their lists.
+ * The edge freezes the hop list for `POLL_TICKS` at a time. Users wait this long after the start of a list's period before they use the
+ * list, so that its hops can connect to each other. All users switch in the same tick, so that a hop cannot tell them apart by their lists.
  */
 export const WARM_UP_TICKS = POLL_TICKS + 2
 /** A hop retains its previous key for this long, to open cells that are still in transit. */
 export const OLD_KEY_TICKS = 4
 
 /**
- * Minimum number of senders per tick. An entry hop drops a tick's cells if they come from too few users, and a middle hop drops
- * them if they come from too few entry hops.
+ * Minimum number of senders per tick. An entry hop drops a tick's cells if they come from too few users. A middle hop drops them if they
+ * come from too few entry hops.
  */
 export const TICK_USERS_MIN = 3
 export const TICK_ENTRIES_MIN = 2
@@ -38,7 +37,10 @@ export const TICK_ENTRIES_MIN = 2
 export const HOP_CELLS_MAX = HOP_USERS_MAX.server
 /** Idle timeout after which a hop frees a user's slot. */
 export const USER_IDLE_TICKS = 12
-/** Maximum number of envelopes queued for one user, who receives one per tick. Further envelopes are dropped as `too-much-held`. */
+/**
+ * Maximum number of envelopes that a delivery hop queues for one user. The hop delivers one per tick. Further envelopes are dropped as
+ * `too-much-held`.
+ */
 export const USER_QUEUE_MAX = 6
 /** Maximum number of envelopes that a hop puts into mailboxes in one tick. Further envelopes are dropped as `rate-limited`. */
 export const TICK_PUTS_MAX = 16
@@ -54,7 +56,7 @@ export const SEND_UNTIL = 0.7
  * through that hop wait for the next cycle.
  */
 export const SLOTS_PER_HOP = 4
-/** A message without a receipt is resent after this long, and goes to the mailbox after twice as long. */
+/** A message is resent if no receipt arrives within this time. After twice this time, it is sent to the recipient's mailbox instead. */
 export const RETRY_TICKS = 12
 /** The default timeout of `send`. It leaves time for a second attempt to store the message in the recipient's mailbox. */
 export const SEND_TICKS = 4 * RETRY_TICKS

@@ -9,7 +9,7 @@ export interface CloudOptions {
   readonly isolates?: number
   /** Number of requests after which an isolate is replaced. Default: 20. */
   readonly requestsPerIsolate?: number
-  /** The round-trip time of each call to an object. Default: 20. */
+  /** The simulated round-trip time of each call to an object, in milliseconds. Default: 20. */
   readonly latencyMs?: number
   /** Approximate number of random idle objects to evict per second, at most 10. Default: 0. */
   readonly evictionsPerSecond?: number
@@ -28,7 +28,7 @@ export interface RequestRecord {
   readonly method: string
   readonly path: string
   readonly status: number
-  /** The longest sequence of object calls, one after the other or nested, that finished before the response. */
+  /** The longest chain of sequential or nested object calls that finished before the response was sent. */
   readonly chain: readonly string[]
   /** All object calls that the request has caused so far, including parallel and background calls. */
   readonly calls: readonly string[]
@@ -56,8 +56,8 @@ export interface Controls {
   replaceIsolates(): Promise<void>
   /**
    * Simulates a deploy with changed settings, where `null` removes a setting. The Worker changes immediately, idle objects hibernate and
-   * keep their sockets, and busy objects are reset. With `deferred`, as after `wrangler secret put`, a busy object instead keeps the old
-   * settings until it is idle, for up to five minutes.
+   * keep their sockets, and busy objects are reset. With `deferred`, a busy object instead keeps the old settings until it is idle, for up
+   * to five minutes. This simulates `wrangler secret put`.
    */
   deploy(changes?: {
     readonly vars?: Readonly<Record<string, string | number | null>>

@@ -34,7 +34,7 @@ export function parentOf(node: string): string | undefined {
 }
 
 /**
- * Returns the region in which a node runs, or undefined if it is not in a regional subtree. Cloudflare creates such a node near
+ * Returns the region in which a node runs, or undefined if it is not in a regional subtree. Cloudflare creates a node without a region near
  * its first subscriber.
  */
 export function regionOfNode(node: string): Region | undefined {
@@ -43,8 +43,8 @@ export function regionOfNode(node: string): Region | undefined {
 }
 
 /**
- * Returns the name of a relay's Durable Object. Only the topic's name, which comes last, may contain a slash, so that no two
- * topics or nodes share a name.
+ * Returns the name of a relay's Durable Object. The topic's name comes last and is the only part that may contain a slash, so every node of
+ * every topic gets a unique object name.
  */
 export function relayObjectName({ network, name, tag }: TopicAddress, node: string): string {
   if ((network + node + tag).includes('/'))

@@ -8,7 +8,7 @@ import { FULL, type Rate, take } from '../core/base/token-bucket.ts'
 
 /** Maximum number of tracked senders. Beyond that, the least recently active one is evicted. */
 const SENDERS_MAX = 4_096
-/** A sender counts towards the fair share for this long after its last message. */
+/** A sender counts as active for this long after its last message. The rate is divided among active senders to get the fair share. */
 const ACTIVE_MS = 10_000
 /** How many messages a quiet sender may send in a burst while the topic is at its limit. */
 const QUIET_BURST = 10

@@ -33,7 +33,7 @@ const reason = t.mapped(
 const FRAME = t.union(
   {
     message: { message: MESSAGE },
-    /** A message that the relay has not accepted, and that each neighbour should therefore forward. */
+    /** A message that subscribers may not receive from the relay. Each neighbour should therefore forward it. */
     unrelayed: { message: MESSAGE },
     publisherKey: { publisherKey: copied(parsePublisherKey) },
     wantPublisherKey: { session: t.hex(SESSION_ID_BYTES) },

@@ -7,15 +7,12 @@ const GROUP_SIZE_MAX = 128
  * does not cause constant regrouping.
  */
 const HYSTERESIS = 1.25
-/**
- * Subscribers wait between one and two times this long before regrouping, so that they do not all move at
- * once.
- */
+/** Subscribers wait for a random time between this delay and twice this delay before regrouping, so that they do not all move at once. */
 export const REGROUP_MS = 10_000
 
 /**
- * Returns the number of groups for a topic of this size. It is a power of two, so half of each group stays together when the
- * topic doubles in size.
+ * Returns the number of groups for a topic of this size. The number is a power of two, so half of each group stays together when the topic
+ * doubles in size.
  */
 export function groupCount(size: number): number {
   return 2 ** Math.max(0, Math.ceil(Math.log2(size / GROUP_SIZE_MAX)))

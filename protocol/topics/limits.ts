@@ -24,9 +24,9 @@ export const RELAYED_AGE_MAX_MS = 60_000
  */
 export const RELAYED_AHEAD_MAX_MS = 15_000
 /**
- * How far back a relay object replays messages to a subscriber that reconnects. A subscriber requests everything since the last
- * time that it knows the old socket worked, which can be a whole ping interval before the outage. This value covers that
- * interval, an outage of 30 s and the maximum reconnect delay. A subscriber that was disconnected for longer receives `missed`.
+ * How far back a relay object replays messages to a subscriber that reconnects. The subscriber requests every message since its last sign
+ * of life from the old socket. That can be a whole ping interval before the outage. This value covers that interval, an outage of 30 s and
+ * the maximum reconnect delay. A subscriber that was disconnected for longer receives `missed`.
  */
 export const REPLAY_MS = 90_000
 /**
@@ -41,8 +41,8 @@ export const TOPIC_PING_MS = 30_000
 /** Maximum number of ids in one `have` or `want` frame. A longer frame is malformed. */
 export const IDS_MAX = 64
 /**
- * Limits one batch of frames from a peer: its size, its number of frames, and how many of those are lists of ids. This bounds the
- * cost of decoding, which happens before any rate limit applies.
+ * Limits one batch of frames from a peer: its size, its number of frames, and how many of those frames are lists of ids. These limits bound
+ * the cost of decoding, because a batch is decoded before any rate limit applies.
  */
 export const PEER_BATCH_MAX = { bytes: 512 * 1_024, frames: 512, lists: 16 } as const
 

@@ -19,7 +19,10 @@ import { BODY_BYTES_MAX } from './limits.ts'
 export const SESSION_ID_BYTES = 8
 export const ID_BYTES = SESSION_ID_BYTES + 4
 export const ED25519 = { publicKey: 32, signature: 64 } as const
-/** The size of the part of a publisher key that the peer and the edge sign: the session id, peer id, expiry and Ed25519 key. */
+/**
+ * The size of a publisher key's claim, which consists of the session id, peer id, expiry and Ed25519 key. The peer and the edge sign the
+ * claim.
+ */
 export const CLAIM_BYTES = SESSION_ID_BYTES + SIZES.hash + 8 + ED25519.publicKey
 /** The size of a publisher key without the edge's endorsement. */
 export const PUBLISHER_KEY_BYTES = CLAIM_BYTES + SIZES.signaturePublicKey + SIZES.signature

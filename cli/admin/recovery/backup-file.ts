@@ -11,8 +11,8 @@ import { CommandError } from '../../command-error.ts'
 const HEADER = '{"waypostBackup":1}'
 const END = '{"end":true}'
 /**
- * Most of the data is encrypted. Huffman coding removes the overhead of base64, but searching encrypted data for repeated strings would
- * only waste time.
+ * The zlib strategy that uses only Huffman coding. It removes the overhead of base64, and does not search for repeated strings, which would
+ * be a waste of time because most of the data is encrypted.
  */
 const HUFFMAN_ONLY = 2
 

@@ -14,7 +14,7 @@ const READS_MAX = 3
 export interface BackupCounts {
   objects: number
   rows: number
-  /** Objects that kept changing, so that their pages are not a consistent snapshot. */
+  /** Objects that changed during every attempt to read them. Their pages do not form a consistent snapshot. */
   readonly changing: string[]
 }
 

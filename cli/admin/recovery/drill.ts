@@ -168,7 +168,7 @@ class DrillData {
   }
 }
 
-/** A larger drill would exceed the quota of its mailboxes. */
+/** Maximum number of items that a drill writes. More would exceed the quota of its mailboxes. */
 const COUNT_MAX = 100_000
 
 export async function drill(edge: string | undefined, countText = '10000'): Promise<void> {

@@ -13,7 +13,7 @@ const TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d(?::[\d.]+)?(?:Z|[+-]\d\d:\d\d)$/
 export interface RestoreOptions {
   readonly network?: string | undefined
   readonly replace?: boolean | undefined
-  /** A binding of wrangler.toml, or the name of a Bookkeeper service. */
+  /** Limits the restore to one store, given as a binding in wrangler.toml or as the name of a Bookkeeper service. */
   readonly only?: string | undefined
   readonly at?: string | undefined
 }
@@ -51,7 +51,7 @@ export async function restoreFile(api: AdminApi, file: string, { network, replac
     if (outcome === 'skipped') counts.skippedStores.add(storeOf(page))
     showProgress(`Restored ${counted(counts.restored, 'object')}`)
   }
-  /** The pages of an object must arrive in order, so only its last page runs in parallel with others. */
+  /** The pages of an object must arrive in order, so only its last page is uploaded in parallel with other requests. */
   async function* lastPages() {
     for await (const page of readBackup(file)) {
       if (network !== undefined && !page.name.startsWith(`${network}/`)) continue
@@ -76,7 +76,7 @@ async function rewind(api: AdminApi, time: string, { network, only }: RestoreOpt
   let done = 0
   await inParallel(objects, async (object) => {
     await api.request('POST', STORAGE, { ...object, at }).catch((error: CommandError) => {
-      // One object that cannot be rolled back must not leave the others half done.
+      // If one object refuses the rollback, we record the problem and continue with the other objects.
       if (error.code !== 'object-refused') throw error
       problems.push(`${object.binding} ${object.name}: ${error.message}`)
     })

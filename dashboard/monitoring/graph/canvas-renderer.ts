@@ -1,5 +1,5 @@
 // Draws the graph on a canvas. Shapes of one colour are batched into few strokes, so that
-// a thousand peers with six thousand links fit into one frame.
+// a thousand peers with six thousand links can be drawn within one animation frame.
 
 import { polygonHull } from 'd3-polygon'
 import { shortId } from '../../format.ts'

@@ -158,7 +158,7 @@ export class GraphView {
     this.canvas.width = Math.round(clientWidth * pixelRatio)
     this.canvas.height = Math.round(clientHeight * pixelRatio)
     if (this.#isFitted) this.fit()
-    // Draw at once, or the canvas would be blank for a frame.
+    // Resizing clears the canvas, so draw immediately to avoid a blank frame.
     this.#draw()
   }
 
@@ -232,7 +232,7 @@ export class GraphView {
   }
 }
 
-/** Ignores double clicks and single-finger touches, which scroll the page. Two fingers pan and zoom the graph. */
+/** Ignores double clicks, and lets a single finger scroll the page. Two fingers pan and zoom the graph. */
 function isGraphGesture(event: MouseEvent | TouchEvent): boolean {
   if ('touches' in event) return event.touches.length > 1
   return event.type !== 'dblclick' && event.button === 0

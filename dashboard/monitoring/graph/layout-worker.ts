@@ -13,7 +13,7 @@ import {
   type SimulationNodeDatum,
 } from 'd3-force'
 
-/** Refers to peers by index. The resulting positions have the same order. */
+/** A graph to lay out. It refers to peers by their index in `ids`, and the resulting positions are in the same order. */
 export interface LayoutTask {
   /** The peer ids. Peers from the previous task keep their positions. */
   readonly ids: readonly string[]

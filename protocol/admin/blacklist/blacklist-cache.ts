@@ -7,8 +7,8 @@ import { FETCH_PAUSE_MS } from './limits.ts'
 import type { Ban, BlacklistService, ListedPeers } from './machine.ts'
 
 /**
- * Maximum number of blacklists cached per isolate. The cache is cleared when it is full. Most lists are empty, and a full one takes about
- * 330 kB.
+ * Maximum number of blacklists cached per isolate. The cache is cleared when it is full. Most blacklists are empty, and one of the maximum
+ * size takes about 330 kB.
  */
 export const COPIES_MAX = 256
 

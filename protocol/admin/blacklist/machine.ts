@@ -5,7 +5,7 @@
 //
 // 1. Offences never change a ban that an administrator set, and such a ban is never evicted from a full table.
 //
-// 2. Each automatic ban lasts longer than the previous one, up to a day. Each day without a ban makes the next one a step shorter.
+// 2. Each automatic ban lasts longer than the previous one, up to a day. Each day without a ban reverses one such increase.
 //
 // 3. Only peers that have been banned are stored on disk. An offence alone writes nothing.
 
@@ -71,7 +71,7 @@ export type BlacklistEffect =
   | { readonly kind: 'listed'; readonly listing: Listing }
   | { readonly kind: 'unlisted'; readonly id: PeerId }
   | { readonly kind: 'notListed'; readonly id: PeerId }
-  /** The listing is refused, because administrators have listed as many peers as the blacklist can store. */
+  /** The ban is refused, because the blacklist is already full of bans that administrators have set. */
   | { readonly kind: 'full' }
   /** Store this record on disk, replacing the previous record for the peer. */
   | { readonly kind: 'store'; readonly offender: Offender }

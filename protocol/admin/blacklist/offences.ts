@@ -6,9 +6,9 @@ import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
 import { OFFENCE_LISTED_AT } from './limits.ts'
 
 export const OFFENCE_WEIGHTS = {
-  /** The peer went on sending after hundreds of refusals, over a socket or HTTP. */
+  /** The peer kept sending frames or HTTP requests after hundreds of them had been refused. */
   flooding: 10,
-  /** The peer wrote a record with a wrong signature, or under a key that does not match it. */
+  /** The peer wrote a record with a wrong signature, or under a key that does not match the record. */
   forged: 2,
   /** The peer sent a frame that cannot be decoded. */
   malformed: 0.25,
@@ -19,8 +19,8 @@ export const OFFENCE_WEIGHTS = {
   'over-quota': 0.01,
 } as const
 /**
- * An object reports a peer once its offences reach this weight. It is a quarter of the ban threshold, so a single malformed frame causes no
- * report.
+ * An object reports a peer once its offences reach this weight. The value is a quarter of the ban threshold, so a single malformed frame
+ * causes no report.
  */
 export const OFFENCE_REPORTED_AT = OFFENCE_LISTED_AT / 4
 /** Maximum number of peers whose offences an object tracks. Beyond that, the peer whose last offence is oldest is evicted. */

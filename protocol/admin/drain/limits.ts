@@ -2,7 +2,10 @@
 
 import { DRAIN_CHECK_MS } from '../../core/failover/limits.ts'
 
-/** How long an isolate caches the drain state. A single object serves the whole deployment, so it must not be called for every request. */
+/**
+ * How long an isolate caches the drain state. A single object holds that state for the whole deployment, so the Worker must not call it for
+ * every request.
+ */
 export const DRAIN_CACHE_MS = 3_000
 /**
  * Delay between the drain command and the moment clients leave. All clients have been notified by then, so the members of a room move

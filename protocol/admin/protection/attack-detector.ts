@@ -8,14 +8,15 @@ const ATTACK_WINDOW_MS = 10_000
 /** A pattern counts as an attack only if at least this share of its requests was refused. */
 const ATTACK_REFUSED_SHARE = 0.9
 /**
- * One address contributes at most this share of the threshold, so that a few addresses cannot raise the proof of work for everyone else.
+ * One IP address can contribute at most this share of the requests needed to detect an attack, so that a few addresses cannot raise the
+ * proof of work for everyone else.
  */
 const ATTACK_SOURCE_SHARE = 0.05
 /** Maximum number of addresses tracked per pattern. Requests from further addresses always count in full. */
 const SOURCES_MAX = 256
 /** How long attacking clients are required to do the hardest proof of work before they are blocked. */
 const ATTACK_WORK_PHASE_MS = 60_000
-/** An attack that has not been blocked ends when it stays below the threshold for this long. */
+/** An attack that has not been blocked is considered over once its request count has stayed below the threshold for this long. */
 const ATTACK_QUIET_MS = 30_000
 
 export interface Pattern {
@@ -29,8 +30,8 @@ export interface Attack extends Pattern {
   untilMs: number
   isBlocked: boolean
   /**
-   * Set if the attack comes from only a few addresses. Their own rate limits stop it, so other users with the same pattern are not
-   * penalized.
+   * Set if the attack comes from only a few addresses. Per-address rate limits already stop such an attack, so other users with the same
+   * pattern are not penalized.
    */
   readonly isNarrow?: true
 }
@@ -64,7 +65,10 @@ export class AttackDetector {
     return this.#attacks.size > 0
   }
 
-  /** Counts a request. Returns the attack if its pattern has had `requestsMin` requests in this window, nearly all refused. */
+  /**
+   * Counts a request. Returns an attack if the request's pattern has occurred at least `requestsMin` times in this window, and nearly all
+   * of those requests were refused.
+   */
   count(
     pattern: Pattern,
     isRefused: boolean,

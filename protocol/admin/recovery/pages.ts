@@ -4,7 +4,7 @@ import { MIB } from '../../core/base/units.ts'
 import { parseBookkeeperName } from '../../core/edge/bookkeeper.ts'
 
 /**
- * The stores that backups read and restores write: classes by their binding, and Bookkeeper services by their name. A test fails if a
+ * The stores that are included in backups. Durable Object classes are listed by binding, and Bookkeeper services by name. A test fails if a
  * store is neither listed here nor left out on purpose. The audit log must never be listed, because a restore could then erase it.
  */
 export const BACKED_UP: readonly string[] = [
@@ -21,7 +21,7 @@ export const CATALOG_PAGE_MAX = 1_000
 /** Cloudflare can restore an object to any point within this period, so the catalog remembers deleted objects for that long. */
 export const TIME_TRAVEL_MS = 30 * 86_400_000
 
-/** Target length of a page. The first row that makes a page exceed this length is its last. */
+/** Target length of a page. A page ends with the row that takes it over this length. */
 export const PAGE_LENGTH = 4 * MIB
 /** The maximum size of a page. A row holds up to 2 MB, and JSON escaping can make it six times as long. */
 export const PAGE_BYTES_MAX = 24 * MIB
@@ -55,7 +55,7 @@ export interface CatalogService {
 
 /** The values are encoded as JSON by durable-objects/admin/recovery/values.ts. */
 export interface PageContent {
-  /** The statements that create tables and indexes. Like the alarm, they appear only in the first page. */
+  /** The statements that create tables and indexes. These statements and `alarmAtMs` appear only in the first page. */
   readonly schema?: readonly string[]
   readonly alarmAtMs?: number | null
   readonly rows: readonly (readonly [table: string, ...values: unknown[]])[]

@@ -142,8 +142,8 @@ async function isAuthentic(crypto: Crypto, { founding, epoch }: Ledger, message:
 }
 
 /**
- * Resolves to the message if all of its signatures are valid, and otherwise to the reason for dropping it.
- * The ledger must not change during the call.
+ * Resolves to the message if all of its signatures are valid, or to the reason for dropping the message if it is malformed or cannot be
+ * verified. The ledger must not change during the call.
  */
 export async function checkMessage(
   crypto: Crypto,
@@ -152,7 +152,7 @@ export async function checkMessage(
 ): Promise<Message | 'other-number' | 'malformed' | 'forged'> {
   const parsed = tryDecode(MESSAGE, bytes)
   if (parsed === undefined) return 'malformed'
-  // Votes can only be verified against the members of their own decision, and the ledger knows only those of the current one.
+  // A vote must be verified against the member list for its decision, and the ledger has that list only for the current decision.
   const hasVotes = parsed.kind === 'vote' || (parsed.kind === 'certificate' && parsed.phase !== 'offer')
   const isOfOtherNumber = hasVotes && parsed.number !== ledger.number
   if (isOfOtherNumber && !ledger.takesCheckpoint) return 'other-number'

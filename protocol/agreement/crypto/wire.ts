@@ -1,4 +1,4 @@
-// Encodes and decodes vertices, messages and proofs, whose layouts are in README.md. Nothing here verifies a signature.
+// Encodes and decodes vertices, messages and proofs. README.md describes their layouts. Nothing here verifies a signature.
 //
 // Decoding has two steps. The codecs parse the bytes synchronously, and reject malformed input. The `identify` functions then add
 // the ids of vertices and signers, which are hashes and can only be computed asynchronously.
@@ -85,7 +85,7 @@ export const MESSAGE = t.union({
   head: { number: t.u32, isFull: t.flag },
 })
 
-/** Checks only the type byte, which is the position of `sync` in `MESSAGE`. */
+/** Recognizes a `sync` message by its type byte alone. That byte is the index of `sync` in `MESSAGE`. */
 export const isSync = (bytes: Uint8Array): boolean => bytes[0] === 4
 
 /** Returns the part of a vertex that its proposer signs. */
@@ -161,8 +161,8 @@ export const EDGE_FRAME = t.union(
   {
     batch: { messages: t.list(t.sized(t.rest, t.u32)) },
     /**
-     * The first frame on a socket. `founding` is empty if the agreement has not been founded yet. The edge then sends another
-     * welcome once it has been founded.
+     * The first frame on a socket. `founding` is empty if the agreement has not been founded yet. In that case, the edge sends a second
+     * welcome after the founding.
      */
     welcome: { edge: peerIdCodec, pass: t.sized(t.text, t.u8), founding: t.rest },
   },

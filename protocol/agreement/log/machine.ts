@@ -15,8 +15,7 @@ import {
 } from '../types.ts'
 
 /**
- * The edge's newest offer. It must survive a restart, because two different offers in one round would prove
- * the edge dishonest.
+ * The edge's newest offer. This record must survive a restart, because two different offers in one round would prove the edge dishonest.
  */
 export interface OfferRecord {
   readonly ballot: Ballot
@@ -52,7 +51,7 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   readonly ledger: Ledger
   #effects: LogEffect[] = []
   #offered: OfferRecord | undefined
-  // Members repeat their approvals and votes after a restart, so neither has to be persisted.
+  // Members resend their approvals and votes after the edge restarts, so neither has to be persisted.
   #approvals = new Approvals()
   #tally = new Tally()
   #offer: Certificate | undefined
@@ -63,7 +62,8 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   #toCommit: Certificate | undefined
   /**
    * The vertices whose offers failed. Malicious members may have approved them without intending to vote for them. In a large
-   * agreement the edge therefore retries them last, and in a small one it leaves them to rounds that members lead.
+   * agreement the edge therefore retries them last, and in a small one it does not retry them, although a member that leads a later round
+   * may.
    */
   readonly #failed: Set<string>
 
@@ -112,8 +112,7 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
       if (round > FINAL_ROUND && this.#toCommit === undefined) this.#effects.push({ kind: 'sendLock' })
       return
     }
-    // The timeout grows only for a vertex that is offered again, so each bogus proposal costs one short
-    // timeout.
+    // The timeout grows only for a vertex that is offered again, so a bogus proposal delays the others by only one short timeout.
     const factor = this.#failed.has(ballot.vertex) ? ballot.round + 1 : 1
     const timeoutMs = Math.min(LEADER_TIMEOUT_MS * factor, LEADER_TIMEOUT_MAX_MS)
     const isOverdue = round > ballot.round && nowMs - atMs >= timeoutMs

@@ -1,6 +1,6 @@
-// The state machine of a peer in an agreement. Every peer follows the decisions, and members also vote. A peer
-// talks to the edge for as long as that makes progress, and falls back on direct links to the other members
-// when it does not. The voting rules themselves are in two-phase.ts and three-phase.ts.
+// The state machine of a peer in an agreement. Every peer follows the decisions, and members also vote. A peer communicates through the
+// edge, and falls back on direct links to the other members when decisions stall. The voting rules themselves are in two-phase.ts and
+// three-phase.ts.
 
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
@@ -15,7 +15,7 @@ import type { MemberEffect, MemberInput, Voter, Voting, VotingRecord } from './t
 const EDGE_GRACE_MS = 1_000
 /** Number of decisions in each batch sent to a peer that has fallen behind. A peer gets at most one batch per second. */
 const CATCH_UP_DECISIONS = 4
-/** Number of members with which we gossip, to find out whether the edge has hidden a decision or made conflicting offers. */
+/** Number of members that we gossip with. Gossip reveals whether the edge has hidden a decision or made conflicting offers. */
 const GOSSIP_PEERS = 3
 /**
  * How long members of a large agreement wait for the edge to deliver a decision before they send it over direct links. Sending
@@ -174,8 +174,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   }
 
   /**
-   * Handles a peer that is on a different decision number. If the peer is behind, we send it the missing decisions. If it is
-   * ahead, we send our status, which prompts it to send the decisions that we lack.
+   * Handles a peer that is on a different decision number. If the peer is behind, we send it the missing decisions. If the peer is ahead,
+   * we send our status, which prompts the peer to send the decisions that we lack.
    */
   #catchUp(peer: string, number: number, nowMs: number): void {
     // Anyone can create non-member identities cheaply, so all non-members share one rate limit.
@@ -192,8 +192,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
   #compareOffer(from: string, offer: Certificate): void {
     const known = this.#edgeOffers.find((each) => each?.number === offer.number && each.round === offer.round)
-    // In two-phase voting, the edge leads only round 0. An offer for another round must not overwrite the one that we hold as
-    // evidence against the edge.
+    // In two-phase voting, the edge leads only round 0. An offer for another round must not overwrite the offer that we hold as evidence
+    // against the edge.
     const isNewest = this.ledger.epoch.isLarge
       ? offer.round > (this.#edgeOffers[0]?.round ?? -1)
       : offer.round === 0
@@ -276,7 +276,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#sendStatus(MEMBERS)
   }
 
-  /** Called when a proposal arrives over a link, which means that the proposer could not get it decided through the edge. */
+  /** Called when a proposer sends us its proposal directly, which it does only after failing to get a decision through the edge. */
   #stall(): void {
     if (!this.#isStalled && this.approved.size > 0) this.#sendStatus(MEMBERS)
     this.#isStalled = true

@@ -4,7 +4,8 @@
 // 1. A member prepares each offered vertex that it approves. A quorum of prepares is a lock, and the edge then makes its final offer.
 // 2. A member precommits the vertex in the final offer if it approves that vertex or has seen a lock for it. The member
 //    precommits only once per decision, and persists the vote first.
-// 3. Randomly selected signers verify the quorum of precommits and commit. Their certificate is small enough to send to everyone.
+// 3. Randomly selected signers verify the quorum of precommits and commit. The certificate of their commits is small enough to send to
+//    everyone.
 //
 // Any two quorums share an honest member, so only one vertex can get a quorum of precommits, and honest signers commit only
 // that vertex.

@@ -1,5 +1,5 @@
-// The voting protocol for up to 64 members, which has two phases as in HotStuff-2. The edge leads round 0, and members lead later
-// rounds in turn.
+// The voting protocol for up to 64 members. Like HotStuff-2, it has two phases. The edge leads round 0, and members lead later rounds in
+// turn.
 //
 // 1. A member prepares at most one vertex per round, and never goes back to an earlier round.
 // 2. A member commits a vertex only if that vertex is locked in the member's current round, and persists the lock first.
@@ -35,8 +35,8 @@ export class TwoPhase implements Voting {
   #lock: Certificate | undefined
   #offer: Certificate | undefined
   /**
-   * The status of other members, as reported over links. It is undefined until the first status arrives, which happens only when
-   * the edge stops making progress.
+   * The status of other members, as reported over links. It is undefined until the first status arrives, which happens only when decisions
+   * through the edge have stalled.
    */
   #statuses: { readonly approvals: Approvals; readonly rounds: Map<string, number> } | undefined
   /** Set while this member leads the round. */

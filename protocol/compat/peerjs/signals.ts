@@ -15,7 +15,7 @@ export const PEERJS_RESERVED_MS = 60_000
  * offers after 5 s.
  */
 export const PEERJS_WAIT_MS = 4_000
-/** A queued signal is dropped after this time, which is also when an idle object hibernates and loses its memory. */
+/** A queued signal is dropped after this time. An idle object would lose it then anyway, because the object hibernates. */
 export const PEERJS_HELD_MS = 10_000
 /** The maximum total length of the queued signals in one shard. Further signals expire immediately. */
 export const PEERJS_WAITING_LENGTH_MAX = 4 * MIB
@@ -73,7 +73,7 @@ export function peerjsSignalFrom(src: string, fields: JsonFields): PeerjsSignal 
     return undefined
   try {
     const text = JSON.stringify({ type, src, dst, payload })
-    // A number such as 1e20 grows when it is encoded again.
+    // Check the length again, because a number such as 1e20 becomes longer when it is re-encoded.
     return text.length > SIGNALING_LIMITS.frameLengthMax ? undefined : { type, src, dst, text }
   } catch {
     // The payload is nested too deeply.

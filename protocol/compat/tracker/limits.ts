@@ -13,7 +13,7 @@ export const TRACKER_SHARDS = integer(
 )
 
 /**
- * Trystero sends only one offer per announce, so during a warm-up, new members are told to announce at the shortest interval that Trystero
- * accepts.
+ * Trystero sends only one offer per announce. A new member therefore has a warm-up period, during which the tracker gives it the shortest
+ * announce interval that Trystero accepts.
  */
 export const TRACKER_WARM_UP = { announces: 30, intervalSeconds: 10 } as const

@@ -6,7 +6,9 @@ import { type JsonFields, jsonFields } from '../../core/edge/compat/json.ts'
 import { ECHOED_ID_LENGTH_MAX } from '../../core/edge/compat/limits.ts'
 import { TRACKER_WARM_UP } from './limits.ts'
 
-/** Maximum number of swarms per socket, limited by the size of the socket's attachment. It also caps the swarms in one scrape. */
+/**
+ * Maximum number of swarms per socket, chosen so that they fit into the socket's attachment. This limit also caps the swarms in one scrape.
+ */
 export const TRACKER_SWARMS_MAX = 64
 /** The maximum number of offers in one announce. Further offers are ignored. */
 const TRACKER_OFFERS_MAX = 10
@@ -115,7 +117,7 @@ function relayed(
   if (typeof sdp !== 'string' || typeof offer_id !== 'string' || offer_id.length > ECHOED_ID_LENGTH_MAX)
     return undefined
   const description = { type, sdp }
-  // `stringify` leaves out the undefined field. A computed key would make it slower.
+  // `stringify` omits whichever of `offer` and `answer` is undefined. This is faster than using a computed key.
   return JSON.stringify({
     action: 'announce',
     info_hash: hash,

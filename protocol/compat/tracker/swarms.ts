@@ -119,8 +119,8 @@ class Swarm {
   }
 
   /**
-   * Returns up to `TRACKER_RECEIVERS_MAX` sockets that use a peer id, oldest first. There can be several, because a client may reconnect
-   * before its old socket closes.
+   * Returns up to `TRACKER_RECEIVERS_MAX` sockets that use a peer id, oldest first. Several sockets can share an id, because a client may
+   * reconnect before its old socket closes.
    */
   withPeerId(peerId: string): readonly SocketId[] {
     return (this.#byPeerId.get(peerId) ?? [])

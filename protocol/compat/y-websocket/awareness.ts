@@ -45,7 +45,7 @@ export class AwarenessTable<Socket> {
     })
   }
 
-  /** Returns the entries that remove the socket's states from the other clients. */
+  /** Removes the socket's states, and returns the entries that notify the other clients of the removal. */
   leave(socket: Socket): readonly AwarenessEntry[] {
     const clocks = this.clocksOf(socket)
     for (const { client } of clocks) this.#rows.delete(client)

@@ -4,7 +4,7 @@ import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
 import { KIB } from '../../core/base/units.ts'
 import { AWARENESS_SOCKET_CLIENTS_MAX, Y_WEBSOCKET_LIMITS } from './limits.ts'
 
-/** Awareness states are held in memory, so larger ones are ignored. */
+/** Maximum size of an awareness state. Larger states are ignored, because all states are held in memory. */
 const AWARENESS_STATE_BYTES_MAX = 16 * KIB
 /**
  * States with a larger clock are ignored. A client would continue counting from a forged clock, and its frames would become malformed once

@@ -32,5 +32,8 @@ export const Y_WEBSOCKET_LIMITS: SocketLimits = {
   silenceMs: Number.POSITIVE_INFINITY,
 }
 
-/** Maximum number of awareness states per socket. A tab forwards the states of the browser's other tabs, so it may need several. */
+/**
+ * Maximum number of awareness states per socket. One socket may carry several states, because a tab also forwards those of the browser's
+ * other tabs.
+ */
 export const AWARENESS_SOCKET_CLIENTS_MAX = 8

@@ -87,10 +87,10 @@ interface Step {
 }
 
 /**
- * Runs one member's side of a butterfly all-reduce, which is the default schedule. Each member owns a segment of the vector. It
- * receives that part of every other member's vector, averages the parts, and sends the result back. A large group forms a grid,
- * in which members exchange parts only within their row. In that case, the owners in each column also average their results
- * before sending them back.
+ * Runs one member's side of a butterfly all-reduce, which is the default schedule. Each member owns a segment of the vector. The owner
+ * receives that segment of every other member's vector (their "parts"), averages the parts, and sends the result back. A large group forms
+ * a grid, in which members exchange parts only within their row. In that case, the owners in each column also average their results before
+ * sending them back.
  */
 export class Butterfly implements Exchange {
   readonly #context: Context
@@ -118,8 +118,7 @@ export class Butterfly implements Exchange {
     const names = rows.map((row) => row.map(({ peer }) => peer))
     this.#row = names.find((row) => row.includes(context.self))!
     this.#position = this.#row.indexOf(context.self)
-    // In a grid, all rows must split the vector identically, so segment sizes cannot depend on one row's
-    // uplinks.
+    // In a grid, all rows must split the vector identically, so segments have equal sizes regardless of their owners' upload rates.
     const owners = rows.length === 1 ? rows[0]! : Array.from({ length: columns }, () => ({ uplinkKbps: 0 }))
     this.#bounds = segmentBounds(owners, setup.values.length)
     const isOwner = this.#position < columns
@@ -136,7 +135,7 @@ export class Butterfly implements Exchange {
     }
   }
 
-  /** The deadline of the current step, which grows with the time that the faster half of the senders took. */
+  /** The deadline of the current step. With compression, it depends on how long the faster half of the senders took. */
   get wakeAtMs(): number {
     const { halfAtMs } = this.#steps[this.#step]!
     const { group, compress } = this.#setup

@@ -18,8 +18,8 @@ export const TOP_OF_PART = 64
 export const TOP_OF_SEGMENT = 16
 
 /**
- * Encodes the values. With compression, it also subtracts the encoded values from `values`, so that the array afterwards holds
- * the compression error, which the next round sends.
+ * Encodes the values. With compression, it also subtracts the encoded values from `values`, so that the array afterwards holds the
+ * compression error. That error is sent in the next round.
  */
 export function encodeValues(values: Vector, compress: Compress, oneIn = TOP_OF_PART): Uint8Array {
   if (compress === false) return new Uint8Array(values.buffer, values.byteOffset, values.byteLength)
@@ -109,7 +109,7 @@ function decodeTop(bytes: Uint8Array, length: number): Vector | undefined {
   return values
 }
 
-/** Returns the magnitude that would have this index after sorting (quickselect). */
+/** Uses quickselect to find the absolute value that would be at this index if all absolute values were sorted. */
 function magnitudeAt(values: Vector, index: number): number {
   const all = new Float32Array(values.length)
   for (let i = 0; i < all.length; i++) all[i] = Math.abs(values[i]!)

@@ -3,7 +3,7 @@
 // Invariants
 // 1. Each `average` input ends with one `resolve` or `reject`, unless it is aborted.
 // 2. An exact mean includes the whole vector of every member of its group.
-// 3. Honest members that have the same base and receive all segments resolve with equal bytes.
+// 3. Honest members get identical results if they start from the same previous average and receive all segments.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { type Machine, randomU32 } from '../../core/base/machine-interface.ts'
@@ -18,7 +18,9 @@ import { median } from './vectors.ts'
 const GRACE_MS = 2_000
 /** Interval at which a coordinator sends heartbeats to waiting peers. */
 const WAIT_EVERY_MS = 500
-/** Maximum number of groups that one peer may be waiting for at a coordinator. Further requests are dropped as `rate-limited`. */
+/**
+ * Maximum number of pending requests for a group that a coordinator accepts from one peer. Further requests are dropped as `rate-limited`.
+ */
 const GATHERINGS_OF_PEER_MAX = 256
 /** Maximum number of groups whose members a coordinator remembers. Beyond this limit, the oldest group is evicted. */
 const GROUPS_KNOWN_MAX = 1_024
@@ -65,8 +67,8 @@ class Coordinator {
   }
 
   /**
-   * Withdraws a peer. We still reply, so that a peer that had given up on us as unresponsive uses us as its coordinator again in
-   * the next round.
+   * Withdraws a peer. The peer may have cancelled because we seemed unresponsive, so we reply to show that it can use us as its coordinator
+   * in the next round.
    */
   cancel(peer: string, tag: string): void {
     this.#gatherings.get(tag)?.ready.delete(peer)
@@ -93,8 +95,8 @@ class Coordinator {
   }
 
   /**
-   * Returns true once the expected peers are ready or the grace period is over. We expect the members of the
-   * previous group, or all peers if there was none.
+   * Returns true once the expected peers are ready or the grace period is over. The expected peers are the members of the previous group,
+   * or all peers if this is the first round.
    */
   #isComplete(tag: string, gathering: Gathering): boolean {
     const { self, peers, skipped, nowMs } = this.#context
@@ -135,8 +137,8 @@ class Coordinator {
 }
 
 /**
- * Chooses the previous average that most peers share. If none is shared by more than a third of them, the coordinator's
- * previous average is used.
+ * Chooses the previous average that most peers share. If no average is shared by more than a third of the peers that have one, the
+ * coordinator prefers its own.
  */
 function commonBase(ready: readonly Candidate[], self: string): Pick<Candidate, 'base' | 'round'> {
   const holders = ready.filter(({ base }) => base !== '')

@@ -16,15 +16,15 @@ const ROW_PEERS_MAX = 16
  * minimum if that is longer.
  */
 const STALL_MS_MIN = 10_000
-/** Data that keeps trickling in can extend a step to at most this many stall timeouts. */
+/** Maximum duration of a step, as a multiple of the stall timeout. It applies even if data keeps trickling in. */
 const STALLS_MAX = 30
-/** The rates that we assume until streams have been measured for a second. They correspond to a home connection and to a busy relay. */
+/**
+ * The rates that we assume until streams have been measured for a second. The first is typical of a home connection, and the second of a
+ * busy relay.
+ */
 const UPLINK_KBPS_ASSUMED = 20_000
 const RELAY_KBPS_ASSUMED = 2_500
-/**
- * Measured rates are raised to at least this value, because short rounds leave a link idle most of the time and therefore
- * underestimate its rate.
- */
+/** Lower bound for measured rates. Short rounds leave a link idle most of the time, so measurements underestimate its rate. */
 const KBPS_MIN = 500
 
 export type Candidate = Frame<'ready'> & { readonly peer: string }

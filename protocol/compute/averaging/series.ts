@@ -1,6 +1,6 @@
-// Runs this peer's side of a series of rounds, which are all rounds that share one tag (the hash of a vector's name, length and
-// compression). Each call of `average` waits for a group, exchanges values with it, and adds the mean change to the *base*, which
-// is the previous average that the group shares.
+// Runs this peer's side of a series of rounds. The rounds of a series share one tag, which is the hash of a vector's name, length and
+// compression. Each call of `average` waits for a group, exchanges values with it, and adds the mean change to the *base*, which is the
+// previous average that the group shares.
 
 import { randomU32 } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
@@ -29,8 +29,8 @@ interface Waiting {
   readonly kind: 'waiting'
   readonly ticket: number
   /**
-   * The coordinators that we sent `ready` to, ending with the current one. An earlier one may form a group
-   * before our `cancel` arrives.
+   * The coordinators that we sent `ready` to, ending with the current one. An earlier coordinator may still include us in a group before
+   * our `cancel` arrives.
    */
   readonly contacted: string[]
   /** The coordinators that timed out. This call does not use them again, even if they recover. */
@@ -61,7 +61,8 @@ export class Series {
   readonly #tag: string
   readonly #compress: Compress
   /**
-   * The current base and the previous one, which a new peer may still request. Exact means do not use a base.
+   * The current base and the previous one. We retain the previous base because a new peer may still request it. Exact means do not use a
+   * base.
    */
   #bases: { readonly vector: Vector; readonly hash: string }[] = []
   /** The residual left by compression and by parts that arrived late. It is added to our next contribution. */
@@ -306,7 +307,7 @@ export class Series {
 
 const NO_BASE = new Float32Array()
 
-/** Compares the XOR distances of two ids to the tag. */
+/** Returns true if `a` is closer to the tag than `b` is, by XOR distance. */
 function isNearer(tag: string, a: string, b: string): boolean {
   let i = 0
   while (i < a.length && a[i] === b[i]) i++

@@ -18,9 +18,7 @@ export interface AveragingConfig {
   readonly self: string
   readonly random: Random
   linkTo(peer: string): Link
-  /**
-   * When a chunk of a large frame last arrived, so that a slow connection is not mistaken for a stalled one.
-   */
+  /** Returns when a chunk of a large frame last arrived. The machine uses this to tell a slow connection from a stalled one. */
   progressAtMs(): number
 }
 

@@ -77,7 +77,7 @@ function order(low: Vector, high: Vector): void {
 
 /**
  * Spreads adjacent values across the whole vector, or gathers them back. Every segment then contains values
- * from all layers of a model. Otherwise `clip` would mistake a rapidly changing layer for an attack.
+ * from all layers of a model. Without interleaving, `clip` would mistake a rapidly changing layer for an attack.
  */
 export function interleave(values: Vector, direction: 'spread' | 'gather'): Vector {
   const { length } = values

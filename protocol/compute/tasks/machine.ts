@@ -1,8 +1,8 @@
 // Runs one call of `map`: assigns tasks to peers, compares their results, and reassigns lost tasks.
 //
 // Invariants
-// 1. A result is accepted only if our own worker computed it, or if `copies` peers that were not caught lying returned the same
-//    bytes.
+// 1. A result is accepted only if our own worker computed it, or if `copies` peers returned the same bytes. Peers that were caught
+//    returning a wrong result do not count.
 // 2. A peer is never assigned more than two tasks per worker at a time, and is never assigned the same task twice.
 // 3. A job ends with one `resolve` or `reject`.
 
@@ -149,8 +149,8 @@ export class Job implements Machine<JobInput, JobEffect> {
   }
 
   /**
-   * The job fails once a task has thrown on two peers. If we have a worker, one of the errors must be ours, because two hostile
-   * peers could otherwise end any job.
+   * The job fails once a task has thrown on two peers. If we have a worker, it must be one of those two, so that two hostile peers cannot
+   * make a job fail.
    */
   #threw(task: Task, from: string, message: Uint8Array): void {
     task.errors.set(from, message)
@@ -215,8 +215,8 @@ export class Job implements Machine<JobInput, JobEffect> {
       !results.has(name) && !errors.has(name) && !holders.has(name)
     const open = [...this.#open].filter(isNew)
     const isSelf = name === this.#config.self
-    // Our own results need no confirmation, so if there are enough other peers, our workers start new tasks instead of repeating
-    // tasks that others have begun.
+    // Our own results need no confirmation, so our workers are best used on new tasks. They leave the confirmation of other peers' results
+    // to those peers, if there are enough of them.
     const hasHelpers = this.#peers.size > this.#config.copies
     const first = isSelf && hasHelpers ? open.filter((task) => this.#isDisputed(task)) : open
     const needed = (task: Task) => this.#needs(task, isSelf)

@@ -43,7 +43,10 @@ function infoOf(layer: Layer, tick: number) {
   return { info: new Writer().bytes(LABEL).u8(LAYERS.indexOf(layer)).u32(tick).done() }
 }
 
-/** Encrypts the payload for the delivery hop, and the result for the middle hop. Resolves to undefined if either hop's key is invalid. */
+/**
+ * Encrypts the payload for the delivery hop, then encrypts the result again for the middle hop. Resolves to undefined if either hop's key
+ * is invalid.
+ */
 export async function sealBoxes(suite: Suite, route: CellRoute, payload: Payload) {
   const { tick, middleKey, delivery, deliveryKey } = route
   const plain = new Uint8Array(DELIVERY_BOX_BYTES - SEAL_BYTES)

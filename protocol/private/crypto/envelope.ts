@@ -19,8 +19,8 @@ export const BODY_ID_BYTES = 16
 
 const BODY = t.record({
   /**
-   * A receipt carries the id of the message that it confirms. A loop, which a user sends to itself, needs no signature, because
-   * its id is a secret that only this user knows.
+   * A receipt carries the id of the message that it confirms. A loop is an envelope that a user sends to itself. It needs no signature,
+   * because only that user knows its id.
    */
   kind: t.oneOf('loop', 'message', 'receipt'),
   id: t.bytes(BODY_ID_BYTES),

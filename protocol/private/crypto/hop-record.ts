@@ -11,7 +11,7 @@ import { type PeerId, parsePeerId } from '../../core/identity/peer-id.ts'
 
 const HOP_KEY = t.record({
   key: t.bytes(SIZES.kemPublicKey),
-  /** The period in which the key is valid, which is the tick divided by the number of ticks per key. */
+  /** The period in which the key is valid. A period's number is the tick number divided by the number of ticks per key. */
   period: t.u32,
 })
 export type HopKey = t.Infer<typeof HOP_KEY>

@@ -16,8 +16,8 @@ export async function privateMailboxId(hash: Hash, owner: Uint8Array, salt: Uint
 }
 
 /**
- * Identifies an envelope within one mailbox. The id depends on the mailbox, so a hop cannot fake a delivery by putting the
- * envelope into a different one.
+ * Identifies an envelope within one mailbox. The id depends on the mailbox, so a hop cannot fake a delivery by putting the envelope into a
+ * different mailbox.
  */
 export async function storedId(hash: Hash, mailbox: string, envelopeId: Uint8Array): Promise<string> {
   return toBase64url((await hash.sha256(utf8(mailbox), envelopeId)).subarray(0, envelopeId.length))

@@ -48,7 +48,7 @@ export type HopEffect =
 interface Batch {
   /** How many cells each peer has sent. */
   readonly senders: Map<PeerId, number>
-  /** The first bytes of each box, which are part of a unique KEM ciphertext. They are used to detect replays. */
+  /** The first bytes of each box, used to detect replays. They are unique, because they are part of a KEM ciphertext. */
   readonly seen: Set<string>
   /** Entry hops that have finished sending their cells for this tick. */
   readonly ended: Set<PeerId>
@@ -69,7 +69,7 @@ const drop = (reason: Extract<HopEffect, { kind: 'drop' }>['reason']): HopEffect
 
 export class HopMachine implements Machine<HopInput, HopEffect> {
   readonly #ports: HopPorts
-  /** The hop forwards a cell this many ticks after the user sent it. */
+  /** Number of ticks between the user sending a cell and this hop forwarding it. */
   readonly #delay: number
   readonly #batches = new Map<number, Batch>()
   readonly #users = new Map<PeerId, User>()

@@ -43,13 +43,13 @@ export class Loops {
   }
 
   /**
-   * Evaluates the loops that are due. Returns a middle hop that drops cells, or `ends` if cells are lost regardless of the middle
-   * hop, which points to the entry or delivery hop.
+   * Evaluates the loops that are due. Returns the id of a middle hop if that hop drops cells. Returns `ends` if cells are lost on routes
+   * through several middle hops, because the entry or delivery hop is then the likely cause.
    */
   evaluate(tick: number): PeerId | 'ends' | undefined {
     for (const [sentTick, loop] of this.#inTransit) {
-      // The delivery hop also drops loops when the user's queue is full. We ignore those losses, because a flood could otherwise
-      // force the user to switch hops.
+      // The delivery hop also drops loops when the user's queue is full. We ignore those losses, so that an attacker cannot force the user
+      // to switch hops by flooding that queue.
       const counts = loop.hasReturned || loop.others < USER_QUEUE_MAX
       if (counts && !loop.hasReturned && tick - sentTick <= LOOP_TICKS + loop.others) break
       this.#inTransit.delete(sentTick)
@@ -112,7 +112,7 @@ export class HopChoice {
   see(hops: readonly Hop[], tick: number): void {
     for (const [hop, untilTick] of this.#avoided) if (untilTick <= tick) this.#avoided.delete(hop)
     const ids = hops.map(({ id }) => id)
-    // Rank only the hops of layers that have reached their minimum size. Otherwise the first hop of a new network would top
+    // Rank only the hops of layers that have reached their minimum size. Without this rule, the first hop of a new network would top
     // everyone's ranking and attract all users.
     const ofFullLayers = hops.filter(({ layer }) => hopsIn(hops, layer).length >= LAYER_HOPS_MIN)
     const added = ofFullLayers.map(({ id }) => id).filter((id) => !this.ranking.includes(id))

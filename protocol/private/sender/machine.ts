@@ -1,6 +1,6 @@
-// The state machine of a user of private routes. It sends exactly one cell per tick, which carries a message,
-// a loop or just cover, so its traffic pattern does not depend on its messages. It sends real messages only
-// when it has a working route and the network has reached its minimum size.
+// The state machine of a user of private routes. The user sends exactly one cell per tick, so its traffic pattern does not depend on its
+// messages. A cell carries a message, a loop or cover traffic. It sends real messages only when it has a working route and the network has
+// reached its minimum size.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
@@ -174,8 +174,7 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
       // After an edge outage the list is incomplete for a while, so a hop counts as unlisted only if its layer has enough hops.
       const isUnlisted = listed.length >= LAYER_HOPS_MIN && !listed.some(({ id }) => id === chosen.hop.id)
       const silentTicks = chosen.silentTicks ?? chosen.ageTicks - SILENT_TICKS
-      // If both ends are silent, our own connection may be down. We wait for the next directory poll, which will show whether it
-      // is.
+      // If both ends are silent, our own connection may be down. We wait for the next directory poll to find out.
       const limit = SILENT_TICKS + ((other?.silentTicks ?? 0) >= SILENT_TICKS ? POLL_TICKS : 0)
       if (isUnlisted || silentTicks > limit) this.#leave(end, 'absent')
     }
@@ -224,8 +223,8 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
   }
 
   /**
-   * Returns the middle hops to choose from. Hops that lose cells are avoided only while at least two others remain. Otherwise an
-   * entry hop could dictate the route by dropping cells.
+   * Returns the middle hops to choose from. Hops that lose cells are avoided only while at least two others remain, so that an entry hop
+   * cannot dictate the route by dropping cells.
    */
   #middles(hops: readonly Hop[]): PeerId[] {
     if (!this.isReady) return idsIn(hops, 'middle')

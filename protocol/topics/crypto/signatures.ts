@@ -80,7 +80,7 @@ export function userOf({ bytes }: PublisherKey): string {
 export class TopicSignatures {
   readonly #subtle: Subtle
   readonly #suite: Pick<Suite, 'hash' | 'signatures'>
-  /** Identifies the topic. It is included in each publisher key's signature, so that the key is valid for this topic only. */
+  /** Identifies the topic. The signature on each publisher key covers this value, so that the key is valid for this topic only. */
   readonly #scope: Uint8Array
   readonly #imported = new WeakMap<Uint8Array, Promise<SubtleKey>>()
 

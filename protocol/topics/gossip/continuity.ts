@@ -3,11 +3,11 @@
 //
 // The first source is the relay. A socket delivers in order, so each message or pong proves that we have received everything the
 // relay wrote before it. After a reconnect we request a replay from that point, and the relay answers `missed` if its log does
-// not reach back that far. The relay also sends `missed` when it withholds a message from us, or learns that another relay object
-// failed to reach it. This covers every message whose `send` resolved, because only the relay confirms messages.
+// not reach back that far. The relay also sends `missed` when it withholds a message from us, or when it learns that messages from another
+// relay object were lost. This covers every message whose `send` resolved, because only the relay confirms messages.
 //
-// The second source is the publishers. Each message names the previous one from the same client, which reveals a gap even if the
-// edge withholds a message. We give the relay and the neighbours some time to fill a gap before we report it.
+// The second source is the publishers. Each message contains the id of its publisher's previous reliable message, so we can detect a gap
+// even if the edge withholds a message. We give the relay and the neighbours some time to fill a gap before we report it.
 //
 // Parameters named `edgeMs`, and fields documented as edge time, are on the edge's clock. All other times are
 // on the local clock.
@@ -45,8 +45,8 @@ export class Continuity {
   /** Edge time of the latest welcome. */
   #welcomedAtMs = NEVER
   /**
-   * The edge times up to which we have received everything from the relay. The first is proved by relayed messages, and the
-   * second by answered pings.
+   * The edge times up to which we have received everything from the relay. The first is the timestamp of the newest relayed message, and
+   * the second is when we sent the last ping that was answered.
    */
   #relayedUpToMs = -NEVER
   #pingedAtMs = -NEVER
@@ -85,8 +85,8 @@ export class Continuity {
     this.#relayedUpToMs = Math.max(this.#relayedUpToMs, this.#pingedAtMs + Math.min(0, stepMs))
     this.#pingedAtMs = -NEVER
     this.#relay = 'replaying'
-    // The margin allows for reconnecting to a different relay object, which may have received a message
-    // earlier than our old one.
+    // The margin allows for reconnecting to a different relay object, which may have received a message earlier than the previous object
+    // did.
     const sinceMs = Math.floor(Math.max(this.#expectedSinceMs, this.#relayedUpToMs - CLOCK_ERROR_MS))
     this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'resume', sinceMs }] })
     if (this.#hasMoved) this.lost(nowMs)
@@ -104,7 +104,7 @@ export class Continuity {
     this.#relay = 'lost'
   }
 
-  /** Called when the client switches to another edge, whose relay cannot know what the previous relay delivered. */
+  /** Called when the client switches to another edge. The new relay cannot know what the previous relay delivered. */
   moved(): void {
     this.#hasMoved = true
   }

@@ -1,4 +1,4 @@
-// Fetches what a subscriber lacks from its neighbours and its relay: announced messages, and the keys of publishers.
+// Fetches missing messages and publisher keys from a subscriber's neighbours and its relay.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { equalBytes } from '../../core/base/bytes.ts'
@@ -10,8 +10,8 @@ import type { GossipSettings } from './limits.ts'
 import { type Emit, RELAY } from './types.ts'
 
 /**
- * Limits how many messages from one source may wait for their publisher's key, and for how long. Excess messages are dropped,
- * which leads to `missed` unless another copy arrives.
+ * Limits how many messages from one source may wait for their publisher's key, and for how long. Excess messages are dropped, and the
+ * subscriber emits `missed` unless it receives another copy.
  */
 const HELD = { costMax: 2_000, ms: REPLAY_MS, retryMs: 5_000 } as const
 

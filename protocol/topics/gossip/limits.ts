@@ -10,7 +10,7 @@ export interface GossipSettings {
   /** How long a publisher waits for the relay's confirmation before it sends the message directly to its neighbours. Default: 1,500. */
   readonly relayTimeoutMs: number
   /**
-   * How long a publisher waits for any neighbour to announce a message that the relay has confirmed. After that, it sends the
+   * How long a publisher waits for any neighbour to announce a message that the relay has confirmed. If none does, the publisher sends the
    * message directly to its neighbours. Default: 2,000.
    */
   readonly echoTimeoutMs: number
@@ -26,10 +26,7 @@ export interface GossipSettings {
    * 3,000.
    */
   readonly promiseMs: number
-  /**
-   * How long the relay may lag behind a neighbour before it is considered to have missed the message.
-   * Default: 1,000.
-   */
+  /** How long the relay may lag behind a neighbour before we conclude that the relay has missed a message. Default: 1,000. */
   readonly gapMs: number
   /**
    * Maximum size of the cache of messages that neighbours can request. When it is full, the oldest messages are evicted, but

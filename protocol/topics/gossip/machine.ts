@@ -6,8 +6,7 @@
 // 3. A subscriber whose relay is down or loses messages asks its neighbours to push full messages. When all
 //    subscribers do so, the protocol behaves like gossipsub.
 // 4. A neighbour's messages are charged to its rate limit before they are verified, even if we requested them.
-// 5. If a reliable message cannot be delivered, the machine emits the `missed` effect. continuity.ts explains how it detects
-//    this.
+// 5. If a reliable message cannot be delivered, the machine emits the `missed` effect. continuity.ts explains how losses are detected.
 //
 // Timers run on the host's monotonic clock. Only the timestamps in message ids are on the edge's clock, which
 // we learn from each welcome.
@@ -209,8 +208,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       this.#continuity.expect(id, nowMs)
     if (isTimely) return this.#publisherKeys.check({ from: RELAY, message, isUnrelayed: false }, nowMs)
     this.#emit({ kind: 'drop', reason: 'stale' })
-    // Our estimate of the edge's clock may be wrong. Unless a replay is already running, we reconnect, which corrects the
-    // estimate and makes the relay replay the message.
+    // Our estimate of the edge's clock may be wrong. Reconnecting corrects the estimate and makes the relay replay the message, so we
+    // reconnect unless a replay is already running.
     if (!this.#continuity.isLive) return
     this.#continuity.interrupted()
     this.#emit({ kind: 'reconnect' })

@@ -3,8 +3,8 @@
 // would be worthless if they all left before reaching the relay.
 //
 // Direct links speed up delivery, and keep it working without the relay. In a small topic, all neighbours receive each message
-// immediately. In a topic of any size, we send a message to all neighbours in an `unrelayed` frame, which asks them to forward
-// it, in three cases: the message is critical, the relay does not answer, or no neighbour announces the message.
+// immediately. In a topic of any size, we flood a message if it is critical, if the relay does not answer, or if no neighbour announces it.
+// Flooding sends all neighbours an `unrelayed` frame, which asks them to forward the message.
 
 import { NEVER } from '../../core/base/units.ts'
 import type { TopicFrame } from '../frames.ts'
@@ -14,8 +14,8 @@ import type { GossipSettings } from './limits.ts'
 import { type Emit, type Neighbour, RELAY } from './types.ts'
 
 /**
- * A relay that restarts may lose its most recent messages, so a publisher resends messages of up to this age
- * after reconnecting.
+ * A relay that restarts may lose its most recent messages, so after reconnecting, a publisher resends even confirmed messages if they are
+ * younger than this.
  */
 const RESENT_MS = 5_000
 
@@ -55,8 +55,8 @@ export class Outbox {
   readonly #ports: OutboxPorts
   readonly #entries = new Map<string, Entry>()
   /**
-   * The session id of the publisher key that we have sent on this socket, and the session id of the last message that the relay
-   * confirmed.
+   * Both fields are session ids. The first identifies the publisher key that we have sent on this socket, and the second identifies the key
+   * that signed our last confirmed message.
    */
   #sessionSentToRelay: string | undefined
   #accepted: string | undefined

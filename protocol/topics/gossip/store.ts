@@ -1,9 +1,9 @@
 // Tracks the messages that a subscriber has seen, and caches recent ones for its neighbours. Times are on the
 // edge's clock.
 //
-// An id is remembered until a copy of the message would be rejected as stale. After that, we remember only the newest forgotten
-// timestamp of each publisher session (its high-water mark), and treat all of that session's messages up to that time as seen.
-// This way, a clock that jumps ahead and is then corrected cannot cause a second delivery.
+// An id is remembered until a copy of the message would be rejected as stale. After that, we store only a high-water mark for each
+// publisher session, which is the newest timestamp among its expired ids. All of the session's messages up to that mark count as seen. This
+// way, a clock that jumps ahead and is then corrected cannot cause a second delivery.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { sessionOf, type TopicMessage, timeOf } from '../message.ts'

@@ -8,10 +8,10 @@
 // 4. Messages are never written to storage. Only the shape of the tree is.
 // 5. A subscriber either receives every reliable message, or receives a `missed` frame. That frame is sent when a replay does not
 //    cover the subscriber's absence, when the subscriber reads too slowly, and when a call between objects has failed.
-// 6. A crash may lose messages, so after a crash the object reports a loss to the whole tree. It detects a crash when it starts
-//    without sockets although its stored row says that it was active. While it has anything to forward, it keeps an alarm set, so
-//    that it is restarted even if no subscriber returns. An object without subscribers instead delays its reply to a call until
-//    it has forwarded the messages, so that the caller notices a crash.
+// 6. A crash may lose messages, so after a crash the object reports a loss to the whole tree. The object assumes that it crashed if it
+//    starts without sockets although its stored row marks it as active. While it has anything to forward, it keeps an alarm set, so that it
+//    is restarted even if no subscriber returns. An object without subscribers instead delays its reply to a call until it has forwarded
+//    the messages, so that the caller notices a crash.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { equalBytes } from '../../core/base/bytes.ts'
@@ -40,7 +40,7 @@ import { hasDrifted, type StoredTree, type Tally, Tree } from './tree.ts'
 
 /** A busy object extends its batching pause by this much for each call to another object. */
 const CALL_PAUSE_MS = 1
-/** After an object has failed to forward messages to another object, it tries at this interval to notify that object of the loss. */
+/** Interval between attempts to notify another object that messages for it were lost. */
 const LOSS_NOTICE_EVERY_MS = 5_000
 /**
  * How much of the replay log survives hibernation. A socket's attachment holds 16 KiB, of which a publisher
@@ -105,11 +105,11 @@ export interface Subscriber extends Pick<NewSubscriber, 'peer' | 'connectionId' 
   paidUntilMs: number
   /** The subscriber's verified publisher key, saved here so that it survives hibernation. */
   publisherKey?: PublisherKey
-  /** The newest part of the replay log. Each object saves it on one of its sockets, so that it survives hibernation. */
+  /** The newest part of the replay log. Each object saves this part on one of its sockets, so that the log survives hibernation. */
   log?: LogSnapshot
   /**
-   * The socket that holds the log also holds the keys of logged messages whose publishers are not connected to this object, as
-   * many as fit.
+   * The keys of logged messages whose publishers are not connected to this object. The socket that holds the log stores as many of these
+   * keys as fit.
    */
   absentPublisherKeys?: readonly PublisherKey[]
 }
@@ -133,7 +133,7 @@ export interface RelayCall extends Tally {
    * reconnecting and need a replay.
    */
   readonly log?: LogSnapshot | undefined
-  /** True if earlier messages failed to reach the called object. The objects to which it forwards have then missed them too. */
+  /** True if earlier messages failed to reach the called object. The objects downstream of it have then missed those messages too. */
   readonly hasLost?: boolean
 }
 
@@ -178,7 +178,7 @@ export type RelayEffect<Socket> =
   | { readonly kind: 'store'; readonly stored: StoredTree | undefined }
   | { readonly kind: 'close'; readonly socket: Socket; readonly code: RefusalCode }
 
-/** The object checks every socket's send buffer each time it has written this many bytes. */
+/** Number of bytes that the object broadcasts between checks of all sockets' send buffers. */
 const CHECK_EVERY_BYTES = 2 ** 15
 /** The approximate size of a frame that holds neither a message nor a publisher key. */
 const SMALL_FRAME_BYTES = 16
@@ -237,8 +237,8 @@ class Subscribers<Socket> {
   }
 
   /**
-   * Writes the frames to all subscribers. Low-priority and unreliable messages are skipped for slow readers, who receive `missed`
-   * if a skipped message was reliable.
+   * Writes the frames to all subscribers. Slow readers are not sent low-priority or unreliable messages. They receive `missed` if a skipped
+   * message was reliable.
    */
   writeAll(frames: readonly TopicFrame[]): void {
     const isDue = this.#uncheckedBytes >= CHECK_EVERY_BYTES
@@ -493,7 +493,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   /**
-   * Saves the log on a socket attachment, which survives hibernation and costs nothing. This is not needed while messages are
+   * Saves the log on a socket attachment, because attachments survive hibernation and cost nothing. Saving is not needed while messages are
    * queued, because the object cannot hibernate then.
    */
   #saveLog(nowMs: number): void {
@@ -511,8 +511,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   /**
-   * Returns the keys of recent publishers that are not connected to this object. These keys must be saved with the log, or
-   * subscribers could not verify a replay after the object has hibernated.
+   * Returns the keys of recent publishers that are not connected to this object. These keys are saved with the log, so that subscribers can
+   * still verify a replay after the object has hibernated.
    */
   #absentPublisherKeys(bytesMax: number, nowMs: number): PublisherKey[] {
     const absent = new Set(
@@ -639,8 +639,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     )
     if (call.hasLost) this.#lost(call, nowMs)
     for (const message of call.messages) {
-      // A duplicate means that the caller timed out and retried. It will not retry a second time, so we mark ourselves as active
-      // in order to detect a crash ourselves.
+      // A duplicate means that the caller timed out and retried. The caller will not retry again, so this object marks itself as active in
+      // order to detect its own crash.
       this.#isActive ||= this.#log.has(message.id)
       this.#rate.count(costOf(message), nowMs)
       this.#enqueue(message, publisherKeys.get(message.session) as KnownPublisherKey, call, nowMs)

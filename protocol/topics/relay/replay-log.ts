@@ -1,8 +1,8 @@
 // The recent messages of a relay object, for subscribers that reconnect. The log also tracks how far back it is complete, so
 // that the object can tell a subscriber whether a replay covers its whole absence.
 //
-// The log lives in memory, because a storage write for each message would cost more than relaying it. It is persisted only
-// as a snapshot: a small one on a socket's attachment survives hibernation, and a full one seeds a new child object.
+// The log lives in memory, because a storage write for each message would cost more than relaying it. A small snapshot of the log is saved
+// on a socket's attachment to survive hibernation. A new child object is sent a full snapshot.
 
 import * as t from '../../core/base/codec.ts'
 import { MESSAGE } from '../frames.ts'

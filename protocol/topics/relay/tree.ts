@@ -8,28 +8,28 @@ import { isRegion, milesBetween, type Region } from '../../core/edge/regions.ts'
 import { parentOf, ROOT } from '../address.ts'
 
 /**
- * Maximum number of children per object, and of regions per topic, including the root's region. An object can make only six
- * concurrent calls.
+ * Maximum number of children per object, because an object can make only six concurrent calls. It is also the maximum number of regions per
+ * topic, counting the root's region.
  */
 const BRANCHES_MAX = 6
 /**
- * An object reports its subscriber count when it has changed by this fraction. Calls that carry messages
- * always include the exact count.
+ * An object reports its subscriber count when the count has changed by more than this fraction. Calls that carry messages always include
+ * the exact count.
  */
 const COUNT_DRIFT = 0.1
 /**
- * A parent fills a child to this fraction of its capacity. The headroom allows for the child's count being
- * out of date.
+ * A parent stops redirecting subscribers to a child once this fraction of the child's capacity is used. The headroom is needed because the
+ * parent's count may be out of date.
  */
 const CHILD_FILL = 0.8
-/** A parent absorbs a child's subscribers if together they fill at most this fraction of its capacity. */
+/** A parent takes over a child's subscribers if the subscribers of both objects would fill at most this fraction of its capacity. */
 const MERGE_FILL = 0.5
 /**
- * After redirecting a subscriber to a child, the parent keeps forwarding to that child for this long, even if
- * it is still empty.
+ * After redirecting a subscriber to a child, the parent keeps forwarding to that child for this long, even if the child reports no
+ * subscribers.
  */
 const CHILD_RETENTION_MS = 10_000
-/** Interval after which an object with subscribers resends its count on the next event, in case its parent has lost the count. */
+/** An object with subscribers resends its count on the first event after this interval, in case its parent has lost the count. */
 const COUNT_REPEAT_MS = 60_000
 
 /** The counts that are included in every call and reply between relay objects. */
@@ -212,10 +212,7 @@ export class Tree {
     return undefined
   }
 
-  /**
-   * Returns true if the given node and its descendants have no subscribers, in which case messages may bypass
-   * it.
-   */
+  /** Returns true if the given node and its descendants have no subscribers, in which case messages may bypass that node. */
   isEmpty(node = this.node): boolean {
     return (node === this.node ? this.#inside : (this.#children.get(node)?.size ?? 0)) === 0
   }
