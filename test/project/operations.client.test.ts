@@ -93,7 +93,8 @@ it('generates valid secrets with the documented commands, and reports that a loc
   expect(makers).toHaveLength(2)
   for (const command of makers)
     expect(parseSecret((await run(command.replace(/\| npx .*/, ''))).trim())).toBeDefined()
-  await run('curl -s "$EDGE/network/metrics" -H "Authorization: Bearer $ADMIN_TOKEN"')
+  // Only objects with data can be restored. The first documented command stores a blacklist entry.
+  await run(commandsOf(false)[0] as string)
   const rewind = commands
     .find((command) => command.includes('--at'))
     ?.replace(/--at .*/, `--at ${new Date(Date.now() - 60_000).toISOString()}`)

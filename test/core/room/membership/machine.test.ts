@@ -67,13 +67,13 @@ describe('the membership machine', () => {
   it('announces a new member with its presence, before its first message', () => {
     const scene = new Scene().give({ kind: 'arrived', member: 'bob', reach: 'edge' })
     scene.give({ kind: 'hold', member: 'bob', message: 'hello', bytes: 5 }).presence('bob', 1, { n: 1 }, true)
-    expect(scene.take()).toEqual(['question to bob', 'join bob connected {"n":1}', 'release hello'])
+    expect(scene.take()).toEqual(['request to bob', 'join bob connected {"n":1}', 'release hello'])
   })
 
   it('announces a new member after three seconds even if its presence is missing, and keeps requesting the presence', () => {
     const scene = new Scene().give({ kind: 'arrived', member: 'bob', reach: 'edge' })
-    expect(scene.after(3_000).take()).toEqual(['question to bob', 'join bob connected {}', 'question to bob'])
-    expect(scene.after(60_000).take()).toEqual(Array(4).fill('question to bob'))
+    expect(scene.after(3_000).take()).toEqual(['request to bob', 'join bob connected {}', 'request to bob'])
+    expect(scene.after(60_000).take()).toEqual(Array(4).fill('request to bob'))
     expect(scene.presence('bob', 1, { n: 1 }).after(600_000).take()).toEqual(['update bob connected {"n":1}'])
   })
 
