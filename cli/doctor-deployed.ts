@@ -99,8 +99,6 @@ const COLD_START_MS = 50
 const LATENCY_MS = 50
 const MESSAGE_MS = 1_000
 const STATES = { met: 'ok', missed: 'MISSED', unknown: 'no data', deploy: 'needs a real deploy' }
-/** This goal can be measured only on Cloudflare, which reports each client's round-trip time to the edge. */
-const CLOUDFLARE_ONLY_GOAL = 'edge latency'
 
 /** Prints the result of every check, and then throws a CommandError if any goal was missed. */
 export async function doctorDeployed(url: string | undefined): Promise<void> {
@@ -244,14 +242,14 @@ async function metricRows(base: URL, isDeployed: boolean): Promise<Row[]> {
   if (findAdminToken(base) === undefined)
     return [{ ...row, measured: '', state: 'unknown', advice: 'Set ADMIN_TOKEN in the environment.' }]
   const { goals, hasWebhook } = await new AdminApi(base.href, 'doctor').request<{
-    goals: (Omit<Row, 'measured'> & { value: string })[]
+    goals: (Omit<Row, 'measured'> & { value: string; needsCloudflare: boolean })[]
     hasWebhook: boolean
   }>('GET', 'network/metrics', { range: 'day' })
-  const rows = goals.map(({ value: measured, ...rest }): Row => {
+  const rows = goals.map(({ value: measured, needsCloudflare, ...rest }): Row => {
     const goal = { ...rest, measured }
     const name = `${goal.name}, last day`
     if (goal.state !== 'unknown') return { ...goal, name }
-    const state = goal.name === CLOUDFLARE_ONLY_GOAL && !isDeployed ? 'deploy' : 'unknown'
+    const state = needsCloudflare && !isDeployed ? 'deploy' : 'unknown'
     return { ...goal, name, state, advice: 'Run this again once the edge has had some traffic.' }
   })
   const alerts = { name: 'alerts', goal: 'a webhook gets them', advice: 'Set the secret ALERT_URL.' }

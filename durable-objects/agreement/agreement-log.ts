@@ -20,9 +20,9 @@ import type { Vertex } from '../../protocol/agreement/types.ts'
 import { encode } from '../../protocol/core/base/codec.ts'
 import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts'
 import { KIB, MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
-import type { BookkeeperEnv } from '../../protocol/core/edge/bookkeeper.ts'
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
+import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { Alarm } from '../core/alarm.ts'
@@ -43,7 +43,7 @@ const AGREEMENT_FRAME_COST = 16 * KIB
 /** Once an agreement has this many sockets, only members may connect. */
 const AGREEMENT_SOCKETS_MAX = 1_000
 
-interface LogSettings extends RawValuesOf<typeof AGREEMENT_SETTINGS>, SocketSettings, BookkeeperEnv {
+interface LogSettings extends RawValuesOf<typeof AGREEMENT_SETTINGS>, SocketSettings, ServiceEnv {
   readonly ROOMS: {
     getByName(name: string): { callFeature(feature: string, changes: BanChanges): Promise<void> }
   }

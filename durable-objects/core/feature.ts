@@ -13,7 +13,7 @@ export interface ObjectFeature {
   readonly name: string
   /** Receives the `edge()` option named after this feature. */
   configure?(option: unknown): void
-  /** Services that run in `Bookkeeper` objects, by name. A service that sets an alarm has an `alarm()` method. */
+  /** Services that run in instances of `ServiceObject`, by name. A service that sets an alarm has an `alarm()` method. */
   readonly services?: Readonly<
     Record<string, new (ctx: DurableObjectState, env: never, name: string) => object>
   >

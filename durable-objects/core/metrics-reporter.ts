@@ -4,7 +4,6 @@
 // is therefore sent immediately. Reports are delayed only if an object changes more than once a second, and the delay grows with the number
 // of changes in its last report.
 
-import { type BookkeeperEnv, bookkeeper } from '../../protocol/core/edge/bookkeeper.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import {
   METRICS_SERVICE,
@@ -13,9 +12,10 @@ import {
   type SourceState,
 } from '../../protocol/core/edge/metrics.ts'
 import { type ReportSettings, reportEveryMs } from '../../protocol/core/edge/report-period.ts'
+import { type ServiceEnv, serviceClient } from '../../protocol/core/edge/service-object.ts'
 import { EdgeObject } from './edge-object.ts'
 
-export interface MetricsEnv extends BookkeeperEnv, ReportSettings {}
+export interface MetricsEnv extends ServiceEnv, ReportSettings {}
 
 /** The delay that each reported change adds before the next report. */
 const DELAY_PER_CHANGE_MS = 1_000
@@ -41,7 +41,7 @@ export class MetricsReporter {
     const hasService = EdgeObject.features.some(({ services }) => services?.[METRICS_SERVICE])
     this.everyMs = hasService ? reportEveryMs(env) : 0
     this.#send = (state, payer) =>
-      bookkeeper<SourceService>(env, METRICS_SERVICE).report(source, state, payer)
+      serviceClient<SourceService>(env, METRICS_SERVICE).report(source, state, payer)
     this.#read = read
   }
 

@@ -1,4 +1,4 @@
-// Durable Objects and Bookkeeper services store their data in drizzle tables, which are created on the first write.
+// Durable Objects and services store their data in drizzle tables, which are created on the first write.
 //
 // Declare the tables in a `schema.ts` and run `npm run migrations`, which writes the `migrations/` folder beside it. One object can hold
 // several schemas. Cloudflare bills the rows that `CREATE TABLE` writes, and retains an object forever once it has stored anything, so an

@@ -7,9 +7,9 @@ import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { KIB, MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
-import type { BookkeeperEnv } from '../../protocol/core/edge/bookkeeper.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
+import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { DOCUMENT_HEADERS, parseDocumentFrame, parseRead } from '../../protocol/documents/frames.ts'
 import {
@@ -53,7 +53,7 @@ const DOCUMENT_SILENCE_MS = 30_000
 
 const SETTINGS = { DOCUMENT_BYTES_MAX, DOCUMENT_CHECKPOINT_ENTRIES, DOCUMENT_IDLE_MS }
 
-interface LogSettings extends SocketSettings, BookkeeperEnv, RawValuesOf<typeof SETTINGS> {}
+interface LogSettings extends SocketSettings, ServiceEnv, RawValuesOf<typeof SETTINGS> {}
 
 const EXPIRY = 'expiresAtMs'
 

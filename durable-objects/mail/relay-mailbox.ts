@@ -10,9 +10,9 @@
 import type { PassSecrets } from '../../protocol/core/admission/keys.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
-import type { BookkeeperEnv } from '../../protocol/core/edge/bookkeeper.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
+import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import {
   KEEP_ALIVE_MS,
   TOKEN_COST,
@@ -83,7 +83,7 @@ interface MailboxEnv
     MetricsEnv,
     PassSecrets,
     SocketSettings,
-    BookkeeperEnv {
+    ServiceEnv {
   readonly MAILBOXES: MailboxNamespace
 }
 

@@ -2,7 +2,7 @@
 // NAT types.
 
 import { desc, eq, gt, notInArray } from 'drizzle-orm'
-import { type Attempt, hopelessUntilMs, pairOf, withVote } from '../../protocol/monitoring/attempts.ts'
+import { type Attempt, pairOf, rarelyWorkingUntilMs, withVote } from '../../protocol/monitoring/attempts.ts'
 import type { Tables } from '../core/tables.ts'
 import { attempts } from './schema.ts'
 
@@ -20,7 +20,7 @@ export function recordAttempts(tables: Tables, reported: readonly Attempt[], now
     for (const attempt of ofPair) votes = withVote(votes, attempt, nowMs)
     const set = {
       reportedAtMs: nowMs,
-      hopelessUntilMs: Math.round(hopelessUntilMs(votes, nowMs)) || null,
+      rarelyWorkingUntilMs: Math.round(rarelyWorkingUntilMs(votes, nowMs)) || null,
       votes,
     }
     db.insert(attempts)
@@ -28,11 +28,11 @@ export function recordAttempts(tables: Tables, reported: readonly Attempt[], now
       .onConflictDoUpdate({ target: attempts.pair, set })
       .run()
   }
-  const hopeless = db
+  const rarelyWorking = db
     .select({ pair: attempts.pair })
     .from(attempts)
-    .where(gt(attempts.hopelessUntilMs, nowMs))
-  return hopeless.all().map(({ pair }) => pair)
+    .where(gt(attempts.rarelyWorkingUntilMs, nowMs))
+  return rarelyWorking.all().map(({ pair }) => pair)
 }
 
 /** Keeps only the most recently reported pairs. This scans the table, so it runs once an hour. */

@@ -50,8 +50,10 @@ export const attempts = sqliteTable(
   {
     pair: text().primaryKey(),
     reportedAtMs: integer().notNull(),
-    hopelessUntilMs: integer(),
+    rarelyWorkingUntilMs: integer(),
     votes: text({ mode: 'json' }).$type<readonly Vote[]>().notNull(),
   },
-  (table) => [index('hopeless').on(table.hopelessUntilMs).where(sql`hopeless_until_ms IS NOT NULL`)],
+  (table) => [
+    index('rarely_working').on(table.rarelyWorkingUntilMs).where(sql`rarely_working_until_ms IS NOT NULL`),
+  ],
 )

@@ -1,4 +1,4 @@
-// The Bookkeeper service that lists the hops of one network. It knows nothing about users except how many
+// The service that lists the hops of one network. It knows nothing about users except how many
 // there are.
 
 import { eq } from 'drizzle-orm'

@@ -18,7 +18,7 @@ const ROW_BYTES = 160
 /** On disk, a table without row ids takes 1.7 times the size of its rows (durable-objects/dht/schema.ts). */
 const DISK_FACTOR = 1.7
 /** Maximum lifetime of any record, in days. */
-const KEPT_DAYS = DHT_TTL_SECONDS_MAX.value / 86_400
+const RETENTION_DAYS = DHT_TTL_SECONDS_MAX.value / 86_400
 
 /** Returns the cost of the requests when each record is stored in `copies` regions. Reads are not charged to the budget. */
 export function costOfRequests(requests: readonly ShardRequest[], copies: number): Cost {
@@ -35,5 +35,9 @@ export function costOfRequests(requests: readonly ShardRequest[], copies: number
     for (const _ of new Set(request.keys.map(({ key }) => rootOf(key))))
       add(request.head.bytes, ROWS_PER_SHARD)
   }
-  return { rows: rows * copies, bytes: Math.ceil(bytes * DISK_FACTOR) * copies, retentionDays: KEPT_DAYS }
+  return {
+    rows: rows * copies,
+    bytes: Math.ceil(bytes * DISK_FACTOR) * copies,
+    retentionDays: RETENTION_DAYS,
+  }
 }

@@ -7,10 +7,10 @@ import type { NatType } from '../core/webrtc/paths/nat.ts'
 
 /**
  * Clients skip attempts for a pair of providers and NAT types if the pair's success rate is below this fraction. The rate must be based on
- * at least `HOPELESS_ATTEMPTS_MIN` attempts.
+ * at least `RARELY_WORKING_ATTEMPTS_MIN` attempts.
  */
-const HOPELESS_BELOW_SHARE = 0.05
-const HOPELESS_ATTEMPTS_MIN = 20
+const RARELY_WORKING_BELOW_SHARE = 0.05
+const RARELY_WORKING_ATTEMPTS_MIN = 20
 /** Half-life of the weight of a reported attempt. */
 export const ATTEMPT_HALF_LIFE_MS = 3_600_000
 /** Maximum number of votes stored per pair, at 80 bytes each. Beyond this limit, the oldest vote is dropped. */
@@ -76,11 +76,11 @@ export function withVote(votes: readonly Vote[], { ends, opened }: Attempt, nowM
  * Returns the time at which the pair's votes will have decayed too far to justify skipping attempts. Returns 0 if they do not justify it
  * now.
  */
-export function hopelessUntilMs(votes: readonly Vote[], nowMs: number): number {
+export function rarelyWorkingUntilMs(votes: readonly Vote[], nowMs: number): number {
   const weightOf = (some: readonly Vote[]) =>
     some.reduce((sum, { atMs }) => sum + 2 ** ((atMs - nowMs) / ATTEMPT_HALF_LIFE_MS), 0)
   const weight = weightOf(votes)
-  if (weight < HOPELESS_ATTEMPTS_MIN) return 0
-  if (weightOf(votes.filter(({ opened }) => opened)) >= HOPELESS_BELOW_SHARE * weight) return 0
-  return nowMs + ATTEMPT_HALF_LIFE_MS * Math.log2(weight / HOPELESS_ATTEMPTS_MIN)
+  if (weight < RARELY_WORKING_ATTEMPTS_MIN) return 0
+  if (weightOf(votes.filter(({ opened }) => opened)) >= RARELY_WORKING_BELOW_SHARE * weight) return 0
+  return nowMs + ATTEMPT_HALF_LIFE_MS * Math.log2(weight / RARELY_WORKING_ATTEMPTS_MIN)
 }

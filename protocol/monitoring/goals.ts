@@ -24,6 +24,8 @@ export interface Goal {
   readonly advice: string
   /** True if the value has crossed its alert threshold and is based on enough samples. */
   readonly isAlarming: boolean
+  /** True if only Cloudflare can take the measurement, so a local edge never has samples. */
+  readonly needsCloudflare: boolean
 }
 
 interface Finding {
@@ -35,6 +37,7 @@ interface Finding {
 interface Check {
   readonly goal: string
   readonly advice: string
+  readonly needsCloudflare?: boolean
   find(metrics: Metrics): Finding | undefined
 }
 
@@ -50,6 +53,7 @@ const CHECKS: Readonly<Record<string, Check>> = {
     goal: `p95 below ${GOALS.edgeRttMs} ms in each region`,
     advice:
       'This is the latency between users and Cloudflare. If it has increased, check cloudflarestatus.com for that region.',
+    needsCloudflare: true,
     find: edgeLatency,
   },
   availability: {
@@ -76,10 +80,10 @@ const CHECKS: Readonly<Record<string, Check>> = {
 }
 
 export function goalsOf(metrics: Metrics): Goal[] {
-  return Object.entries(CHECKS).map(([name, { goal, advice, find }]) => {
+  return Object.entries(CHECKS).map(([name, { goal, advice, needsCloudflare = false, find }]) => {
     const { value = '', isMet, isAlarming = false } = find(metrics) ?? {}
     const state = isMet === undefined ? 'unknown' : isMet ? 'met' : 'missed'
-    return { name, goal, value, state, advice, isAlarming }
+    return { name, goal, value, state, advice, isAlarming, needsCloudflare }
   })
 }
 

@@ -1,8 +1,8 @@
 // The Worker's interface to the metrics service. Objects report to it through `SourceService` (protocol/core/edge/metrics.ts).
 
-import { type BookkeeperEnv, bookkeeper } from '../core/edge/bookkeeper.ts'
 import type { Payer } from '../core/edge/budget/budget.ts'
 import { METRICS_SERVICE, type Metrics } from '../core/edge/metrics.ts'
+import { type ServiceEnv, serviceClient } from '../core/edge/service-object.ts'
 import type { Raised } from './alerts.ts'
 import type { Attempt } from './attempts.ts'
 import type { NetworkHealth, QueueStats } from './health.ts'
@@ -31,4 +31,4 @@ export interface MetricsApi {
   deployment(range: RangeName, untilMs?: number): DeploymentView
 }
 
-export const metricsService = (env: BookkeeperEnv) => bookkeeper<MetricsApi>(env, METRICS_SERVICE)
+export const metricsService = (env: ServiceEnv) => serviceClient<MetricsApi>(env, METRICS_SERVICE)

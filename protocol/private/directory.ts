@@ -77,7 +77,7 @@ export function censusOf(listed: readonly Hop[]): Census {
   return { hops, users, isEnough: hops === HOPS_MIN && users >= USERS_MIN }
 }
 
-/** The Bookkeeper service that lists the hops of one network. */
+/** The service that lists the hops of one network. */
 export interface HopDirectoryService {
   list(sinceMs: number): HopList
   renew(peer: Pick<Hop, 'id' | 'asn' | 'country'>, application: HopApplication): Layer | undefined

@@ -5,8 +5,9 @@ import { expect, it } from 'vitest'
 import { Proposals } from '../../client/agreement/proposals.ts'
 import { openSuite } from '../../client/core/identity/identity.ts'
 import { checkMessage, signersOf } from '../../protocol/agreement/crypto/signatures.ts'
-import { encodeMessage, encodeProof, isSync } from '../../protocol/agreement/crypto/wire.ts'
+import { decodeMessage, encodeMessage, encodeProof, isSync } from '../../protocol/agreement/crypto/wire.ts'
 import { Epoch, Ledger } from '../../protocol/agreement/ledger.ts'
+import { MEMBERS_MAX } from '../../protocol/agreement/limits.ts'
 import type { Message, Signed } from '../../protocol/agreement/types.ts'
 import { Random } from '../sim/random.ts'
 import {
@@ -85,6 +86,13 @@ it.each([
   ],
 ])('rejects a certificate with %s', async (_, forge) => {
   expect(await verdictOn(encodeProof(founding, [await forge()]), founding.id)).toBe('invalid')
+})
+
+it('refuses to decode a certificate with more votes than an agreement can have members', async () => {
+  const withVotes = (count: number) =>
+    decodeMessage(suite.hash, encodeMessage({ ...valid, votes: Array(count).fill(valid.votes[0]) }))
+  await expect(withVotes(MEMBERS_MAX)).resolves.toMatchObject({ kind: 'certificate' })
+  await expect(withVotes(MEMBERS_MAX + 1)).rejects.toMatchObject({ name: 'WireError' })
 })
 
 it('requires a proof to start at the expected founding decision and to contain a certificate', async () => {

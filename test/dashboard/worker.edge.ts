@@ -4,7 +4,7 @@ import { env } from 'cloudflare:workers'
 import * as features from '../../workers/features.ts'
 import { edgeWith } from '../../workers/mounted-edge.ts'
 
-export { Bookkeeper, DhtShard, RelayMailbox, SignalingRoom } from '../../workers/index.ts'
+export { DhtShard, RelayMailbox, ServiceObject, SignalingRoom } from '../../workers/index.ts'
 
 const { DASHBOARD } = env as unknown as { readonly DASHBOARD: string }
 

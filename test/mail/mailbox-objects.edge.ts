@@ -6,13 +6,13 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { mailboxObjectName } from '../../protocol/mail/mailbox/devices.ts'
 import type { EnvelopeHead } from '../../protocol/mail/mailbox/types.ts'
 
-const bindings = env as unknown as Readonly<Record<'MAILBOXES' | 'BOOKKEEPERS', DurableObjectNamespace>>
+const bindings = env as unknown as Readonly<Record<'MAILBOXES' | 'SERVICE_OBJECTS', DurableObjectNamespace>>
 
 export function mailboxObject(id: Uint8Array | PeerId, network = 'default', slot = 0): DurableObjectStub {
   return bindings.MAILBOXES.getByName(mailboxObjectName(network, id, slot))
 }
 
-export const metricsObject = () => bindings.BOOKKEEPERS.getByName('#metrics')
+export const metricsObject = () => bindings.SERVICE_OBJECTS.getByName('#metrics')
 
 export interface OnDisk {
   readonly bytes: number

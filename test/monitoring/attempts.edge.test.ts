@@ -40,22 +40,22 @@ async function attempt(from: Caller, to: Caller, opened = false): Promise<void> 
 }
 
 let askers = 0
-const hopelessFor = async (asn: number) =>
+const rarelyWorkingFor = async (asn: number) =>
   (await bootstrap(caller(asn, 250, ++askers))).attempts?.rarelyWorking
 
 describe('direct connection attempts', () => {
   it('marks a pair of providers as rarely working only after failures from many IP prefixes, until attempts succeed', async () => {
     for (let i = 0; i < 24; i++) await attempt(caller(3, 0, i), caller(2, i))
     for (let i = 0; i < 24; i++) await attempt(caller(1, i), caller(2, i))
-    await expect.poll(() => hopelessFor(1)).toEqual(['cone 2 symmetric'])
-    expect(await hopelessFor(2)).toEqual(['symmetric 1 cone'])
-    expect(await hopelessFor(3)).toEqual([])
+    await expect.poll(() => rarelyWorkingFor(1)).toEqual(['cone 2 symmetric'])
+    expect(await rarelyWorkingFor(2)).toEqual(['symmetric 1 cone'])
+    expect(await rarelyWorkingFor(3)).toEqual([])
 
     await evictDurableObject(metricsObject())
     expect(await service.reportIsolate({}, [])).toEqual(['1 cone 2 symmetric'])
 
     for (const i of [100, 101]) await attempt(caller(1, i), caller(2, i), true)
-    await expect.poll(() => hopelessFor(1)).toEqual([])
+    await expect.poll(() => rarelyWorkingFor(1)).toEqual([])
   })
 
   it('rejects a report whose ticket was altered or belongs to another endpoint', async () => {

@@ -6,7 +6,7 @@ import {
   ATTEMPT_HALF_LIFE_MS,
   ATTEMPT_VOTES_MAX,
   type Attempt,
-  hopelessUntilMs,
+  rarelyWorkingUntilMs,
   type Vote,
   withVote,
 } from '../../protocol/monitoring/attempts.ts'
@@ -25,29 +25,30 @@ const failures = (count: number) => many(count, (i) => attempt(`a${i}`, `b${i}`)
 const successes = (count: number) => many(count, (i) => attempt(`c${i}`, `d${i}`, true))
 const votesOf = (attempts: readonly Attempt[]) =>
   attempts.reduce((votes, each) => withVote(votes, each, NOW_MS), [] as readonly Vote[])
-const isHopeless = (...attempts: Attempt[][]) => hopelessUntilMs(votesOf(attempts.flat()), NOW_MS) > 0
+const isRarelyWorking = (...attempts: Attempt[][]) =>
+  rarelyWorkingUntilMs(votesOf(attempts.flat()), NOW_MS) > 0
 
 describe('direct connection attempts', () => {
   it('marks a pair of providers as rarely working if fewer than 5% of at least 20 attempts succeeded', () => {
-    expect([isHopeless(failures(19)), isHopeless(failures(20))]).toEqual([false, true])
-    expect(isHopeless(failures(39), successes(2))).toBe(true)
-    expect(isHopeless(failures(38), successes(2))).toBe(false)
+    expect([isRarelyWorking(failures(19)), isRarelyWorking(failures(20))]).toEqual([false, true])
+    expect(isRarelyWorking(failures(39), successes(2))).toBe(true)
+    expect(isRarelyWorking(failures(38), successes(2))).toBe(false)
   })
 
   it('halves the weight of a vote each hour', () => {
-    expect(hopelessUntilMs(votesOf(failures(80)), NOW_MS)).toBe(NOW_MS + 2 * ATTEMPT_HALF_LIFE_MS)
-    expect(hopelessUntilMs(votesOf(failures(39)), NOW_MS + ATTEMPT_HALF_LIFE_MS)).toBe(0)
+    expect(rarelyWorkingUntilMs(votesOf(failures(80)), NOW_MS)).toBe(NOW_MS + 2 * ATTEMPT_HALF_LIFE_MS)
+    expect(rarelyWorkingUntilMs(votesOf(failures(39)), NOW_MS + ATTEMPT_HALF_LIFE_MS)).toBe(0)
   })
 
   it('counts one vote per IP prefix, whether the prefix belongs to the reporter or to the reported peer', () => {
     expect(votesOf(many(500, (i) => attempt('liar', `b${i}`)))).toHaveLength(1)
     expect(votesOf(many(500, (i) => attempt(`a${i}`, 'liar')))).toHaveLength(1)
-    expect(isHopeless(many(500, (i) => attempt(`liar${i % 19}`, `b${i}`)))).toBe(false)
+    expect(isRarelyWorking(many(500, (i) => attempt(`liar${i % 19}`, `b${i}`)))).toBe(false)
   })
 
   it('does not let a reported failure replace a recent success', () => {
     const lies = many(2, (i) => attempt(`liar${i}`, `d${i}`))
-    expect(isHopeless(successes(2), failures(30), lies)).toBe(false)
+    expect(isRarelyWorking(successes(2), failures(30), lies)).toBe(false)
   })
 
   it('stores a limited number of votes per pair of providers', () => {
@@ -57,5 +58,5 @@ describe('direct connection attempts', () => {
 
 it('reports from one IP prefix cannot erase the successful attempts that other prefixes reported', () => {
   const lies = many(30, (i) => attempt('liar', `d${i}`, true))
-  expect(isHopeless(failures(30), successes(30), lies)).toBe(false)
+  expect(isRarelyWorking(failures(30), successes(30), lies)).toBe(false)
 })

@@ -43,7 +43,7 @@ describe('GET /metrics', () => {
     await askShard(network, '0101', { kind: 'put', record: valueRecord(keyOf(1, '0101')), owner })
     await vi.waitFor(async () => expect((await service.status(network)).health.dht.records).toBe(1), 20_000)
     const calls = (of: Metrics) =>
-      of.value('waypost_object_calls_total', { class: 'Bookkeeper', outcome: 'succeeded' })
+      of.value('waypost_object_calls_total', { class: 'ServiceObject', outcome: 'succeeded' })
     const before = calls(await Metrics.read())
     const metrics = await Metrics.read(`?network=${network}`)
     const value = (name: string, more = {}) => metrics.value(`waypost_network_${name}`, { network, ...more })

@@ -2,7 +2,7 @@
 
 import { env } from 'cloudflare:workers'
 import type { MetricsService } from '../../durable-objects/monitoring/metrics-service.ts'
-import { bookkeeper, bookkeeperName } from '../../protocol/core/edge/bookkeeper.ts'
+import { serviceClient, serviceObjectName } from '../../protocol/core/edge/service-object.ts'
 import { encodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
 import { type ClientReport, encodeReport } from '../../protocol/monitoring/client-report.ts'
 import { linkMetrics } from '../../protocol/monitoring/room-monitor.ts'
@@ -11,7 +11,7 @@ import { fetchEdge } from '../support/edge/request.ts'
 import type { RoomSocket } from '../support/edge/socket.ts'
 import type { summaryOf } from './summaries.ts'
 
-const { BOOKKEEPERS } = env as unknown as { readonly BOOKKEEPERS: DurableObjectNamespace }
+const { SERVICE_OBJECTS } = env as unknown as { readonly SERVICE_OBJECTS: DurableObjectNamespace }
 
 export const EVERY_MS = 1_000
 export const ADMIN_TOKEN = 'A'.repeat(43)
@@ -22,8 +22,8 @@ export function watched<T>(run: () => Promise<T>, settings = {}): Promise<T> {
   return deployedWith({ REPORT_EVERY_MS: EVERY_MS, NETWORK_VIEW: 'admin', ADMIN_TOKEN, ...settings }, run)
 }
 
-export const metricsObject = () => BOOKKEEPERS.getByName(bookkeeperName('metrics', ''))
-export const service = bookkeeper<MetricsService>(env as never, 'metrics')
+export const metricsObject = () => SERVICE_OBJECTS.getByName(serviceObjectName('metrics', ''))
+export const service = serviceClient<MetricsService>(env as never, 'metrics')
 
 /** Reports to the metrics service as a room would. */
 export function tell(network: string, { name, detail, counts }: ReturnType<typeof summaryOf>): Promise<void> {

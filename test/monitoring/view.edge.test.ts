@@ -2,7 +2,7 @@
 
 import { env } from 'cloudflare:workers'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import type { BookkeeperEnv } from '../../protocol/core/edge/bookkeeper.ts'
+import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { WATCH_FOR_MS } from '../../protocol/monitoring/limits.ts'
 import { TOPOLOGY_LINKS_MAX } from '../../protocol/monitoring/topology.ts'
@@ -12,18 +12,18 @@ import { fetchEdge, ORIGIN } from '../support/edge/request.ts'
 import { ADMIN_TOKEN, asAdmin, health, tell, topology, watched } from './network.edge.ts'
 import { idOf, summaryOf, type TestLink } from './summaries.ts'
 
-const { BOOKKEEPERS } = env as unknown as BookkeeperEnv
+const { SERVICE_OBJECTS } = env as unknown as ServiceEnv
 
 /** Returns a function that sends requests to an edge. `before` runs before each call of the metrics service. */
 function edgeWith(before: () => void) {
   const getByName = (name: string) => ({
     async run(method: string, args: readonly unknown[]) {
       if (name === '#metrics') before()
-      return await BOOKKEEPERS.getByName(name).run(method, args)
+      return await SERVICE_OBJECTS.getByName(name).run(method, args)
     },
   })
   return (path: string, settings = {}) =>
-    askWith({ BOOKKEEPERS: { getByName }, ...settings }, `${ORIGIN}${path}`)
+    askWith({ SERVICE_OBJECTS: { getByName }, ...settings }, `${ORIGIN}${path}`)
 }
 
 describe('without the admin token', () => {

@@ -60,7 +60,7 @@ export async function enter(page: Page, room: string, relayOnly = false): Promis
 }
 
 /** Returns the reason why this pair must skip its direct attempt, or undefined if it should try. */
-function hopelessBecause(a: Type, b: Type): string | undefined {
+function relayReason(a: Type, b: Type): string | undefined {
   if (a === 'udp-blocked' || b === 'udp-blocked') return 'udp-blocked'
   return a === 'symmetric' && b === 'symmetric' ? 'symmetric-nats' : undefined
 }
@@ -113,7 +113,7 @@ function countAcceptedDescriptions(): void {
 /** Returns this pair's table cell and any failures. */
 async function checkPair(a: Page, b: Page, typeA: Type, typeB: Type): Promise<[string, problem?: string]> {
   const room = `${typeA}-${typeB}`
-  const expected = canBeDirect(typeA, typeB) ? 'direct' : hopelessBecause(typeA, typeB)
+  const expected = canBeDirect(typeA, typeB) ? 'direct' : relayReason(typeA, typeB)
   const { talksAfterMs, verdict, verdictAfterMs } = await meet(a, b, room, expected ? undefined : 5_000)
   const cell = `${talksAfterMs} ms; ${verdict === undefined ? 'tries' : `${verdict} ${verdictAfterMs} ms`}`
   if (verdict !== expected) return [cell, `ended as ${verdict}, not as ${expected}`]

@@ -16,7 +16,9 @@ import { hash, passFor } from '../support/passes.ts'
 
 const APPLICATION = { users: 5, records: [toBase64url(new Uint8Array(HOP_RECORD_BYTES))] }
 const directoryOf = (network: string) =>
-  (env as unknown as { BOOKKEEPERS: DurableObjectNamespace }).BOOKKEEPERS.getByName(`${network}/#hops`)
+  (env as unknown as { SERVICE_OBJECTS: DurableObjectNamespace }).SERVICE_OBJECTS.getByName(
+    `${network}/#hops`,
+  )
 
 async function post(network: string, path: string, peer: Uint8Array, body: object, asn?: number) {
   const address = asn === undefined ? {} : { 'CF-Connecting-IP': '203.0.113.7' }

@@ -70,7 +70,7 @@ describe('cost estimates for each kind of write', () => {
       ...(await healthOf(edge, { Authorization: `Bearer ${ADMIN_TOKEN}` })).budget,
       ...(await edge.meters()),
     })
-    // Shards and bookkeeping services create their tables once in the life of a deployment.
+    // Shards and services create their tables once in the life of a deployment.
     await ATTACKS['lists of provider records'](edge.url)
     await attack(edge.url)
     const before = await used()

@@ -25,12 +25,14 @@ export interface Outcome {
 
 export function probeEdge(vars: object, options: { changes?: Partial<Route>; authorize?: Authorize } = {}) {
   const handler = (c: EdgeContext) => c.json({ code: 'reached', denied: c.get('lease')?.denied })
+  // A tunnel's key is not part of the access policy. test/core/routes/tunnel.edge.test.ts covers it.
+  const authenticate = async () => undefined
   const probed = all.map((feature) => {
     const routes = Object.entries(feature.routes ?? {})
     return {
       ...feature,
       routes: Object.fromEntries(
-        routes.map(([at, route]) => [at, { ...route, ...options.changes, handler }]),
+        routes.map(([at, route]) => [at, { ...route, ...options.changes, authenticate, handler }]),
       ),
     }
   })

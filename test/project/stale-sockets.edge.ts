@@ -2,11 +2,11 @@
 
 export {
   AgreementLog,
-  Bookkeeper,
   DhtShard,
   DocumentLog,
   PeerjsShard,
   RelayMailbox,
+  ServiceObject,
   SignalingRoom,
   TopicRelay,
   Tracker,

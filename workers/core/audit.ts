@@ -15,8 +15,8 @@ import {
   type AuditDetails,
   type AuditService,
 } from '../../protocol/core/edge/audit.ts'
-import { bookkeeper } from '../../protocol/core/edge/bookkeeper.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
+import { serviceClient } from '../../protocol/core/edge/service-object.ts'
 import type { EdgeContext, Route } from './feature.ts'
 import { logFailure } from './metrics/log.ts'
 import { addressOf } from './middleware/client-address.ts'
@@ -27,7 +27,7 @@ const changes = new WeakMap<EdgeContext, { readonly atMs: number; details: Audit
 /** When each kind of read was last recorded, keyed by its audit entry. This saves an object call for every repeated read. */
 const recordedReads = new BoundedMap<string, number>(256)
 
-const auditLog = (c: EdgeContext) => bookkeeper<AuditService>(c.env, 'audit')
+const auditLog = (c: EdgeContext) => serviceClient<AuditService>(c.env, 'audit')
 
 export async function recordAdminRequest(c: EdgeContext): Promise<void> {
   const { access, query = {} } = c.get('route') ?? {}

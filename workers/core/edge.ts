@@ -177,5 +177,5 @@ export async function checkRoute(c: EdgeContext, route: Route): Promise<Response
   const network =
     route.query?.network === networkName ? (c.req.query('network') ?? DEFAULT_NETWORK) : route.network?.(c)
   if (network !== undefined) c.set('network', network)
-  return (await checkAccess(c, route)) ?? checkBody(c, route)
+  return (await checkAccess(c, route)) ?? (await route.authenticate?.(c)) ?? checkBody(c, route)
 }

@@ -22,7 +22,7 @@ const OPENAPI_HEADERS = { 'Content-Type': 'application/json', 'Cache-Control': '
 export function withCore(features: Readonly<Record<string, EdgeFeature>>): readonly EdgeFeature[] {
   // The features' hooks run in this order, so we sort them by name instead of relying on how a bundler orders exports.
   const others = Object.values(features).sort((a, b) => (a.name < b.name ? -1 : 1))
-  const objects = { ROOMS: 'SignalingRoom', TUNNEL_INBOXES: 'TunnelInbox', BOOKKEEPERS: 'Bookkeeper' }
+  const objects = { ROOMS: 'SignalingRoom', TUNNEL_INBOXES: 'TunnelInbox', SERVICE_OBJECTS: 'ServiceObject' }
   let text: string | undefined
   const core: EdgeFeature = {
     name: 'core',

@@ -9,9 +9,10 @@ import { blacklistOf } from '../admin/blacklist/index.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { limitedAddress } from '../core/middleware/client-address.ts'
 import { connectionWaitMs } from '../core/middleware/rate-limit.ts'
+import { ADMIN_ERRORS } from '../core/openapi.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
-import { ADMIN_ERRORS, maySeePeers, SHARED_FOR_MS, sharedForMs, statusOf, WHO_SEES } from './shared-reads.ts'
+import { maySeePeers, SHARED_FOR_MS, sharedForMs, statusOf, WHO_SEES } from './shared-reads.ts'
 import { sharedTopology } from './topology.ts'
 
 interface OpenStream {
@@ -54,7 +55,7 @@ The edge checks for changes every ${SHARED_FOR_MS / 1_000} s, or more often if \
 browsers then reconnect. Event ids start at 1 in each stream. The data of each event is JSON:
 
 - \`health\`: sent first, and whenever it changes. The same as GET /network/health, without \`mail\` and \`history\`
-- \`peer-joined\`, \`peer-left\`: \`{ "id", "region" }\`, for at max ${WATCH_PEERS_MAX} peers
+- \`peer-joined\`, \`peer-left\`: \`{ "id", "region" }\`, for at most ${WATCH_PEERS_MAX} peers
 - \`refusals\`: new refusals by code
 - \`blacklisted\`: a Listing; \`unblacklisted\`: \`{ "id" }\`
 

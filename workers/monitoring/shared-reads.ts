@@ -19,7 +19,6 @@ const ANSWERS_MAX = 64
 
 export const WHO_SEES = `Callers with the ADMIN_TOKEN see everything, and so does everybody if NETWORK_VIEW is \`open\`. Others see only totals,
 and on a closed edge nothing. A request with a wrong token is refused.`
-export const ADMIN_ERRORS = { 401: ['admin-missing'], 403: ['admin-wrong'], 501: ['admin-off'] }
 
 const answers = new SharedLoads<unknown>('the metrics service', ANSWERS_MAX)
 

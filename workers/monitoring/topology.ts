@@ -4,10 +4,11 @@ import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { metricsService } from '../../protocol/monitoring/service.ts'
 import { blacklistOf, Listing } from '../admin/blacklist/index.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
+import { ADMIN_ERRORS } from '../core/openapi.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import { region, rttMs } from './health.ts'
-import { ADMIN_ERRORS, maySeePeers, shared, WHO_SEES } from './shared-reads.ts'
+import { maySeePeers, shared, WHO_SEES } from './shared-reads.ts'
 
 /**
  * Maximum `limit` of a topology request. That many peers and their links take 1.2 MB of JSON. A higher limit is refused with status 400.

@@ -5,7 +5,7 @@
 
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
-import { bookkeeper } from '../../protocol/core/edge/bookkeeper.ts'
+import { serviceClient } from '../../protocol/core/edge/service-object.ts'
 import { parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { ENVELOPE_ID_BYTES } from '../../protocol/mail/frames.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
@@ -60,7 +60,7 @@ const ListedHop = s.object(
 const stored = s.described('Ids of envelopes that hops have put into mailboxes', s.list(s.base64url))
 
 function directoryOf(c: EdgeContext) {
-  return bookkeeper<HopDirectoryService>(c.env, 'hops', `${c.get('network')}/`)
+  return serviceClient<HopDirectoryService>(c.env, 'hops', `${c.get('network')}/`)
 }
 
 const directoryRoutes: Routes = {

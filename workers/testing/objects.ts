@@ -3,7 +3,7 @@
 // that it forwards to that object.
 
 import { DurableObject } from 'cloudflare:workers'
-import { parseBookkeeperName } from '../../protocol/core/edge/bookkeeper.ts'
+import { parseServiceObjectName } from '../../protocol/core/edge/service-object.ts'
 import { type PlatformOptions, SOCKET_HEADER } from '../../protocol/testing/controls.ts'
 import {
   checkLimits,
@@ -31,7 +31,7 @@ export const callsInProgress = new Map<string, Invocation>()
 let lastCallId = 0
 
 function recordOf(className: string, binding: string, id: DurableObjectId): ObjectRecord {
-  const service = className === 'Bookkeeper' ? parseBookkeeperName(id.name ?? '').service : ''
+  const service = className === 'ServiceObject' ? parseServiceObjectName(id.name ?? '').service : ''
   const record =
     objects.get(`${id}`) ?? new ObjectRecord(service ? `${className}#${service}` : className, binding, id)
   objects.set(`${id}`, record)
@@ -67,7 +67,7 @@ async function callObject(
   if (++caller.subrequests > SUBREQUESTS_MAX[plan])
     throw new Error('Too many API requests by single worker invocation.')
   checkLimits('objectRequests', 'objectGbSeconds')
-  // The first argument of a Bookkeeper's `run` is the name of the service method to call.
+  // The first argument of a ServiceObject's `run` is the name of the service method to call.
   const callee = newInvocation(`${object.label}.${method === 'run' ? args[0] : method}`, object, caller.calls)
   const callId = `${++lastCallId}`
   const chainBefore = caller.chain

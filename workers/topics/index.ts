@@ -3,8 +3,8 @@
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { bookkeeper } from '../../protocol/core/edge/bookkeeper.ts'
 import { METRICS_SERVICE, type SourceService } from '../../protocol/core/edge/metrics.ts'
+import { serviceClient } from '../../protocol/core/edge/service-object.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
   isNode,
@@ -50,7 +50,7 @@ const topicListRoute: Route = {
     ),
   },
   async handler(c) {
-    const service = bookkeeper<SourceService>(c.env, METRICS_SERVICE)
+    const service = serviceClient<SourceService>(c.env, METRICS_SERVICE)
     const { details: topics, total } = await service.largest('topic', c.get('network'), TOPICS_LISTED_MAX)
     return c.json({ atMs: Date.now(), total, topics })
   },

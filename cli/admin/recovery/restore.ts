@@ -13,7 +13,7 @@ const TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d(?::[\d.]+)?(?:Z|[+-]\d\d:\d\d)$/
 export interface RestoreOptions {
   readonly network?: string | undefined
   readonly replace?: boolean | undefined
-  /** Limits the restore to one store, given as a binding in wrangler.toml or as the name of a Bookkeeper service. */
+  /** Limits the restore to one store, given as a binding in wrangler.toml or as the name of a service. */
   readonly only?: string | undefined
   readonly at?: string | undefined
 }

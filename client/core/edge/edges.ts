@@ -98,13 +98,19 @@ export class Edges {
     })
   }
 
+  /** Starts failover during an outage in which no other edge was known so far. Call this after setting `referred`. */
+  async retryFailover(): Promise<void> {
+    await this.#loading // An attempt that is under way may have read `referred` already.
+    if (this.hasOutage && this.failover === undefined) await this.#load()
+  }
+
   close(): void {
     this.#closing.abort()
     this.client.tokens?.close()
     this.failover?.close()
   }
 
-  /** Resolves to undefined if there is no edge to fail over to. In that case, we look for one again after the next failure. */
+  /** Resolves to undefined if there is no edge to fail over to. In that case, we look for one again after the next failure or recommendation. */
   #load(): Promise<Failover | undefined> {
     this.#loading ??= import('./failover.ts')
       .then(({ openFailover }) => openFailover(this))

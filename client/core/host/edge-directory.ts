@@ -87,6 +87,8 @@ function recommend(edges: Edges, urls: readonly string[]): boolean {
   )
   edges.statusBeforeFailover = others.length === 0 ? undefined : [used, ...others]
   edges.failover?.learn(urls)
+  // On a cold start during an outage, the first socket can fail before the stored recommendations have been read.
+  if (others.length > 0) void edges.retryFailover()
   return true
 }
 

@@ -43,7 +43,7 @@ export interface SecureLinkListener {
   /** Called when frames can be sent over this path, which remains true until `pathDown` is called. */
   pathUp(via: PathName): void
   pathDown(via: PathName): void
-  dropped(reason: DropReason | DropReason | 'stale' | 'over-window'): void
+  dropped(reason: DropReason | 'stale' | 'over-window'): void
 }
 
 /** Each channel has its own keys and record numbers. A relay path has a single unordered channel, because rooms may drop frames. */

@@ -1,4 +1,4 @@
-// The Bookkeeper service that stores a network's blacklist. protocol/admin/blacklist/machine.ts decides who is listed, and for how long.
+// The service that stores a network's blacklist. protocol/admin/blacklist/machine.ts decides who is listed, and for how long.
 //
 // An attacker can trigger any number of bans by generating new keys, so automatic bans are stored at a limited rate. Bans above that rate
 // are enforced from memory, and end when the object hibernates. A timer therefore keeps the object awake for one minute, which is the

@@ -17,7 +17,7 @@ import {
   MESSAGES_PER_CHECK,
 } from '../../../protocol/admin/blacklist/limits.ts'
 import { OffenceCounter, type OffenceReport, offenceOf } from '../../../protocol/admin/blacklist/offences.ts'
-import type { BookkeeperEnv } from '../../../protocol/core/edge/bookkeeper.ts'
+import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { ConnectedObject, ObjectFeature, PeerAdmission, Refusal } from '../../core/feature.ts'
 import { Blacklist } from './blacklist.ts'
@@ -70,7 +70,7 @@ class BlacklistAdmission implements PeerAdmission {
   /** Fetches the list and applies it. If that fails, the old copy stays in force, and the offence report is lost. */
   async refresh(report?: OffenceReport): Promise<void> {
     const copy = this.#copy
-    const blacklist = blacklistClient(this.#object.env as BookkeeperEnv, this.#object.network)
+    const blacklist = blacklistClient(this.#object.env as ServiceEnv, this.#object.network)
     this.#pausedUntilMs = Date.now() + FETCH_PAUSE_MS
     try {
       const list = await (report

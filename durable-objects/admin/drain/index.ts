@@ -1,4 +1,4 @@
-// The Bookkeeper service that stores whether the deployment is being drained.
+// The service that stores whether the deployment is being drained.
 
 import { DRAIN_NOTICE_MS } from '../../../protocol/admin/drain/limits.ts'
 import type { ObjectFeature } from '../../core/feature.ts'

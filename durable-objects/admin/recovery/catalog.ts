@@ -1,4 +1,4 @@
-// The Bookkeeper service that lists all objects with stored data, because Cloudflare offers a Worker no way to enumerate them. One catalog
+// The service that lists all objects with stored data, because Cloudflare offers a Worker no way to enumerate them. One catalog
 // is enough for the whole deployment, because an object calls it only on its first write and when it is deleted.
 
 import { and, gte, lt, sql } from 'drizzle-orm'
@@ -8,7 +8,7 @@ import {
   type StoredObject,
   TIME_TRAVEL_MS,
 } from '../../../protocol/admin/recovery/pages.ts'
-import { type BookkeeperEnv, bookkeeper } from '../../../protocol/core/edge/bookkeeper.ts'
+import { type ServiceEnv, serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import { retryOnce } from '../../core/object-calls.ts'
 import { listenToStorage, type StorageListener } from '../../core/storage-events.ts'
 import { Tables } from '../../core/tables.ts'
@@ -30,10 +30,10 @@ export class CatalogEntry implements StorageListener {
   #state: 'unlisted' | 'registering' | 'listed'
   #deletions = 0
 
-  constructor(ctx: DurableObjectState, env: BookkeeperEnv, object: StoredObject) {
+  constructor(ctx: DurableObjectState, env: ServiceEnv, object: StoredObject) {
     this.#ctx = ctx
     this.#note = (isDeleted) =>
-      retryOnce(() => bookkeeper<CatalogService>(env, 'catalog').note(object, isDeleted))
+      retryOnce(() => serviceClient<CatalogService>(env, 'catalog').note(object, isDeleted))
     const { storage } = ctx
     this.#state = storage.kv.get(LISTED_KEY) === undefined ? 'unlisted' : 'listed'
     if (this.#state === 'unlisted' && hasData(storage)) this.#register()

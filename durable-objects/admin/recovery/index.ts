@@ -7,7 +7,7 @@ import {
   type RecoveryRequest,
   storeOf,
 } from '../../../protocol/admin/recovery/pages.ts'
-import type { BookkeeperEnv } from '../../../protocol/core/edge/bookkeeper.ts'
+import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import type { ObjectFeature, ObjectPart } from '../../core/feature.ts'
 import { deleteEverything } from '../../core/storage-events.ts'
 import { BackupCatalog, CatalogEntry } from './catalog.ts'
@@ -26,7 +26,7 @@ export const recovery: ObjectFeature = {
     if (!bindings.has(objectClass)) bindings.set(objectClass, bindingOf(ctx.id, name, env as object))
     const binding = bindings.get(objectClass)
     if (binding === undefined || !BACKED_UP.includes(storeOf({ binding, name }))) return undefined
-    return new Recovery(ctx, new CatalogEntry(ctx, env as BookkeeperEnv, { binding, name }))
+    return new Recovery(ctx, new CatalogEntry(ctx, env as ServiceEnv, { binding, name }))
   },
 }
 

@@ -22,9 +22,9 @@ import {
   peerjsShardOf,
   peerjsSignalFrom,
 } from '../../../protocol/compat/peerjs/signals.ts'
-import type { BookkeeperEnv } from '../../../protocol/core/edge/bookkeeper.ts'
 import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
 import { SIGNALING_LIMITS } from '../../../protocol/core/edge/compat/limits.ts'
+import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { Shards } from '../../core/object-calls.ts'
 import {
@@ -89,7 +89,7 @@ interface Shard {
   withdraw(src: string, dst: string): Promise<boolean> | boolean
 }
 
-interface Bindings extends SocketSettings, BookkeeperEnv {
+interface Bindings extends SocketSettings, ServiceEnv {
   readonly PEERJS_SHARDS: { getByName(name: string): Shard }
 }
 

@@ -11,11 +11,11 @@ import {
 } from '../../../protocol/compat/y-websocket/frames.ts'
 import { IDLE_DAYS, Y_WEBSOCKET_LIMITS } from '../../../protocol/compat/y-websocket/limits.ts'
 import { DAY_MS, KIB, MIB } from '../../../protocol/core/base/units.ts'
-import type { BookkeeperEnv } from '../../../protocol/core/edge/bookkeeper.ts'
 import { Budget, type Payer } from '../../../protocol/core/edge/budget/budget.ts'
 import { RETENTION_DAYS_MAX } from '../../../protocol/core/edge/budget/limits.ts'
 import { type Amount, NOTHING, plus } from '../../../protocol/core/edge/budget/machine.ts'
 import { quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
+import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { type AcceptResult, SocketObject, type SocketSettings, type Upgrade } from '../../core/sockets.ts'
 import { deleteEverything } from '../../core/storage-events.ts'
@@ -107,7 +107,7 @@ interface Waiting {
   hasLiveUpdate: boolean
 }
 
-type Settings = SocketSettings & ExpirySettings & BookkeeperEnv
+type Settings = SocketSettings & ExpirySettings & ServiceEnv
 
 export class YWebsocketRoom extends SocketObject<Settings> {
   protected readonly className = 'YWebsocketRoom'

@@ -1,4 +1,4 @@
-// The Bookkeeper service that stores the audit log of the deployment. It is excluded from backups, so that a restore cannot overwrite it.
+// The service that stores the audit log of the deployment. It is excluded from backups, so that a restore cannot overwrite it.
 
 import { desc, eq, lt } from 'drizzle-orm'
 import {

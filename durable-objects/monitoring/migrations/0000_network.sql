@@ -1,11 +1,11 @@
 CREATE TABLE `attempts` (
 	`pair` text PRIMARY KEY NOT NULL,
 	`reported_at_ms` integer NOT NULL,
-	`hopeless_until_ms` integer,
+	`rarely_working_until_ms` integer,
 	`votes` text NOT NULL
 ) WITHOUT ROWID;
 --> statement-breakpoint
-CREATE INDEX `hopeless` ON `attempts` (`hopeless_until_ms`) WHERE hopeless_until_ms IS NOT NULL;--> statement-breakpoint
+CREATE INDEX `rarely_working` ON `attempts` (`rarely_working_until_ms`) WHERE rarely_working_until_ms IS NOT NULL;--> statement-breakpoint
 CREATE TABLE `history` (
 	`step_ms` integer NOT NULL,
 	`at_ms` integer NOT NULL,

@@ -1,7 +1,7 @@
 // In-memory copies of blacklists, used by the Worker and by Durable Objects. A copy knows which peers are banned and when it needs
 // refreshing, but the caller does the fetching.
 
-import { type BookkeeperEnv, bookkeeper } from '../../core/edge/bookkeeper.ts'
+import { type ServiceEnv, serviceClient } from '../../core/edge/service-object.ts'
 import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
 import { FETCH_PAUSE_MS } from './limits.ts'
 import type { Ban, BlacklistService, ListedPeers } from './machine.ts'
@@ -12,8 +12,8 @@ import type { Ban, BlacklistService, ListedPeers } from './machine.ts'
  */
 export const COPIES_MAX = 256
 
-export const blacklistClient = (env: BookkeeperEnv, network: string) =>
-  bookkeeper<BlacklistService>(env, 'blacklist', `${network}/`)
+export const blacklistClient = (env: ServiceEnv, network: string) =>
+  serviceClient<BlacklistService>(env, 'blacklist', `${network}/`)
 
 /** A copy of one network's blacklist. No peer counts as banned until the copy is first updated. */
 export class BlacklistCopy {

@@ -86,7 +86,7 @@ export interface ListedPeers {
   readonly peers: readonly Ban[]
 }
 
-/** The Bookkeeper service that stores a network's blacklist. */
+/** The service that stores a network's blacklist. */
 export interface BlacklistService {
   /** Returns the list, or undefined if it has not changed since the given version. */
   listedSince(version: string | undefined): ListedPeers | undefined

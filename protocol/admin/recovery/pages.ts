@@ -1,10 +1,10 @@
 // The backup format and its limits. Whatever its class and tables, an object's storage is backed up as a sequence of pages.
 
-import { MIB } from '../../core/base/units.ts'
-import { parseBookkeeperName } from '../../core/edge/bookkeeper.ts'
+import { DAY_MS, MIB } from '../../core/base/units.ts'
+import { parseServiceObjectName } from '../../core/edge/service-object.ts'
 
 /**
- * The stores that are included in backups. Durable Object classes are listed by binding, and Bookkeeper services by name. A test fails if a
+ * The stores that are included in backups. Durable Object classes are listed by binding, and services by name. A test fails if a
  * store is neither listed here nor left out on purpose. The audit log must never be listed, because a restore could then erase it.
  */
 export const BACKED_UP: readonly string[] = [
@@ -19,7 +19,7 @@ export const BACKED_UP: readonly string[] = [
 /** The maximum number of objects in one page of the catalog. */
 export const CATALOG_PAGE_MAX = 1_000
 /** Cloudflare can restore an object to any point within this period, so the catalog remembers deleted objects for that long. */
-export const TIME_TRAVEL_MS = 30 * 86_400_000
+export const TIME_TRAVEL_MS = 30 * DAY_MS
 
 /** Target length of a page. A page ends with the row that takes it over this length. */
 export const PAGE_LENGTH = 4 * MIB
@@ -43,10 +43,10 @@ export interface StoredObject {
 
 /** Returns the name of an object's store, as used in `BACKED_UP` and by `restore --only`. */
 export function storeOf({ binding, name }: StoredObject): string {
-  return binding === 'BOOKKEEPERS' ? parseBookkeeperName(name).service : binding
+  return binding === 'SERVICE_OBJECTS' ? parseServiceObjectName(name).service : binding
 }
 
-/** The Bookkeeper service that lists all objects that have stored data. */
+/** The service that lists all objects that have stored data. */
 export interface CatalogService {
   note(object: StoredObject, isDeleted: boolean): void
   /** Returns the next page of objects in one network, or in all networks. An empty page marks the end. */

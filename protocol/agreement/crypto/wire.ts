@@ -74,7 +74,11 @@ const VERTEX = t.mapped(t.sized(t.rest), parseVertex, ({ bytes }) => bytes)
 const SIGNED = { signature: t.bytes(SIGNED_BYTES) }
 const HEADER = { number: t.u32, phase: t.oneOf('offer', 'prepare', 'commit', 'precommit'), round: t.u32 }
 const BALLOT = t.record({ scope: ID, ...HEADER, vertex: ID })
-const CERTIFICATE = t.record({ ...HEADER, vertex: VERTEX, votes: t.list(t.record(SIGNED), { count: t.u16 }) })
+const CERTIFICATE = t.record({
+  ...HEADER,
+  vertex: VERTEX,
+  votes: t.list(t.record(SIGNED), { count: t.u16, max: MEMBERS_MAX }),
+})
 export const PROOF = t.record({ anchor: VERTEX, certificates: t.list(CERTIFICATE) })
 export const MESSAGE = t.union({
   proposal: { vertex: VERTEX },

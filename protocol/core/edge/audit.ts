@@ -1,7 +1,9 @@
-// The audit log, which records each use of the admin token. workers/core/audit.ts writes it, and a Bookkeeper service stores it.
+// The audit log, which records each use of the admin token. workers/core/audit.ts writes it, and a service stores it.
+
+import { DAY_MS } from '../base/units.ts'
 
 /** Entries are deleted only by age, with no limit on their number, so that an attacker cannot evict an entry by flooding the log. */
-export const AUDIT_RETENTION_MS = 90 * 86_400_000
+export const AUDIT_RETENTION_MS = 90 * DAY_MS
 /** Monitoring tools poll constantly, so identical reads from one address are recorded only once in this period. */
 export const AUDIT_READS_EVERY_MS = 600_000
 export const AUDIT_PAGE_MAX = 500

@@ -63,8 +63,8 @@ const MESH_PUBLISHING_MAX = 4
 
 // ---- republishing
 //
-// Only a record's owner republishes it. Other nodes do not replicate records among themselves, because a receiver could not tell
-// whether the owner had asked for the copy. As a result, a record disappears soon after its owner goes offline.
+// Only a record's owner republishes it. Other nodes do not replicate records among themselves. Once the owner is offline, a
+// record therefore lasts only until it expires or the nodes that hold it have left.
 
 interface MeshPublication {
   readonly itemKind: PublicationKind

@@ -21,14 +21,14 @@ const { hash, signatures } = await platformSuite(crypto.subtle as unknown as Sub
 /** Runs a function while every call to a blacklist object fails, as when the platform cannot start the object. */
 async function withoutBlacklists<T>(run: () => Promise<T>): Promise<T> {
   const bindings = env as unknown as Record<string, unknown>
-  const { BOOKKEEPERS } = bindings
+  const { SERVICE_OBJECTS } = bindings
   const away = () => Promise.reject(new Error('the object cannot be reached'))
   const stub = new Proxy({}, { get: () => away })
-  bindings.BOOKKEEPERS = { getByName: () => stub }
+  bindings.SERVICE_OBJECTS = { getByName: () => stub }
   try {
     return await run()
   } finally {
-    bindings.BOOKKEEPERS = BOOKKEEPERS
+    bindings.SERVICE_OBJECTS = SERVICE_OBJECTS
   }
 }
 

@@ -150,7 +150,7 @@ it('a full network admits only peers that already have a pass, and issues new pa
 it('with CONNECTIONS_MAX set, no pass is issued while the metrics service is unreachable', async () => {
   const broken = { getByName: () => ({ run: () => Promise.reject(new Error('gone')) }) }
   const answer = await askWith(
-    { CONNECTIONS_MAX: 5, BOOKKEEPERS: broken },
+    { CONNECTIONS_MAX: 5, SERVICE_OBJECTS: broken },
     `${ORIGIN}/v1/passes?network=silent`,
     await passRequest('silent'),
   )

@@ -7,7 +7,7 @@ import {
   AUDIT_RETENTION_MS,
   type AuditEntry,
 } from '../../../protocol/core/edge/audit.ts'
-import type { BookkeeperEnv } from '../../../protocol/core/edge/bookkeeper.ts'
+import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { withCore } from '../../../workers/core/index.ts'
 import * as features from '../../../workers/features.ts'
@@ -65,7 +65,7 @@ it('the audit log contains the parameters and outcome of a change, but neither t
 
 it('the audit log cannot be read, replaced or rolled back through the backup routes', () =>
   administered(async () => {
-    const path = `/v1/backup/storage?binding=BOOKKEEPERS&name=%23audit&replace=true&last=true&at=${Date.now() - 1}`
+    const path = `/v1/backup/storage?binding=SERVICE_OBJECTS&name=%23audit&replace=true&last=true&at=${Date.now() - 1}`
     for (const method of ['GET', 'PUT', 'POST', 'DELETE'])
       expect(
         (await asAdmin(method, path, method === 'PUT' ? EMPTY : undefined, from('192.0.2.3'))).status,
@@ -75,16 +75,16 @@ it('the audit log cannot be read, replaced or rolled back through the backup rou
 
 it('an admin route does nothing if its audit entry cannot be stored', () =>
   administered(async () => {
-    const bindings = env as unknown as { -readonly [Key in keyof BookkeeperEnv]: BookkeeperEnv[Key] }
-    const { BOOKKEEPERS } = bindings
+    const bindings = env as unknown as { -readonly [Key in keyof ServiceEnv]: ServiceEnv[Key] }
+    const { SERVICE_OBJECTS } = bindings
     // The failure is a RangeError because that does not trip the circuit breakers, which the other tests share.
     const failing = { run: () => Promise.reject(new RangeError('no storage')) }
-    bindings.BOOKKEEPERS = {
-      getByName: (name) => (name === '#audit' ? failing : BOOKKEEPERS.getByName(name)),
+    bindings.SERVICE_OBJECTS = {
+      getByName: (name) => (name === '#audit' ? failing : SERVICE_OBJECTS.getByName(name)),
     }
     const ban = { network: 'unaudited', id: peerIdText(newPeer()), reason: 'admin' }
     const { status } = await asAdmin('POST', '/network/blacklist', ban)
-    bindings.BOOKKEEPERS = BOOKKEEPERS
+    bindings.SERVICE_OBJECTS = SERVICE_OBJECTS
     expect(status).toBe(500)
     expect((await asAdmin('GET', '/network/blacklist?network=unaudited')).body.entries).toEqual([])
   }))

@@ -7,7 +7,7 @@ import type { Page } from '../../../protocol/admin/recovery/pages.ts'
 import { administered, asAdmin } from '../../support/edge/admin.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
 
-const { BOOKKEEPERS } = env as unknown as { BOOKKEEPERS: DurableObjectNamespace }
+const { SERVICE_OBJECTS } = env as unknown as { SERVICE_OBJECTS: DurableObjectNamespace }
 const VALUE = {
   bytes: Uint8Array.of(1, 2),
   map: new Map([[1n, new Set([undefined, Number.NaN])]]),
@@ -17,9 +17,9 @@ const VALUE = {
 const ALARM_AT_MS = Date.UTC(2100, 0)
 
 const inside = <T>(name: string, use: (storage: DurableObjectStorage) => T) =>
-  runInDurableObject(BOOKKEEPERS.getByName(`${name}#blacklist`), (_, { storage }) => use(storage))
+  runInDurableObject(SERVICE_OBJECTS.getByName(`${name}#blacklist`), (_, { storage }) => use(storage))
 const path = (name: string, query = '') =>
-  `/v1/backup/storage?binding=BOOKKEEPERS&name=${name}%23blacklist${query}`
+  `/v1/backup/storage?binding=SERVICE_OBJECTS&name=${name}%23blacklist${query}`
 const put = async (name: string, content: unknown, query: string) => {
   const { body } = await asAdmin('PUT', path(name, query), content)
   return body.outcome ?? body.error.message

@@ -1,15 +1,15 @@
-// Each Durable Object class and each Bookkeeper service must be backed up, or be excluded for a stated reason. stores.client.test.ts checks
+// Each Durable Object class and each service must be backed up, or be excluded for a stated reason. stores.client.test.ts checks
 // that those in BACKED_UP really appear in a backup.
 
 import { expect, it } from 'vitest'
-import { CORE } from '../../../durable-objects/core/bookkeeper.ts'
+import { CORE } from '../../../durable-objects/core/service-object.ts'
 import * as objectFeatures from '../../../durable-objects/features.ts'
 import { BACKED_UP } from '../../../protocol/admin/recovery/pages.ts'
 import { withCore } from '../../../workers/core/index.ts'
 import * as features from '../../../workers/features.ts'
 
 const LEFT_OUT = {
-  'its services are listed one by one': ['BOOKKEEPERS'],
+  'its services are listed one by one': ['SERVICE_OBJECTS'],
   'it stores only the state of open sockets': [
     'PEERJS_SHARDS',
     'ROOMS',

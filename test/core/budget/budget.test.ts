@@ -77,7 +77,7 @@ describe('allowances', () => {
     }
     return {
       calls,
-      newBudget: () => new Budget({ BOOKKEEPERS: { getByName: () => ({ run }) } }, () => nowMs),
+      newBudget: () => new Budget({ SERVICE_OBJECTS: { getByName: () => ({ run }) } }, () => nowMs),
     }
   }
 

@@ -16,7 +16,7 @@ import { fetchDescribed } from '../../support/edge/openapi-response.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
 import { joinOf } from '../../support/edge/socket.ts'
 import { offerOf } from '../../support/passes.ts'
-import { deployedWith } from '../signaling-room/rooms.edge.ts'
+import { askWith, deployedWith } from '../signaling-room/rooms.edge.ts'
 
 /** Returns a function that reads events until one matches a predicate. That function returns undefined when the stream ends. */
 function readerOf(stream: ReadableStream | null) {
@@ -103,6 +103,22 @@ it('a tunnel refuses a forged key', async () => {
   const { key } = await join('forged')
   const forged = ['', key.slice(0, 36), `${key.slice(0, 37)}${'A'.repeat(43)}`]
   for (const each of forged) expect(await post(each, '\n')).toBe(410)
+})
+
+/** Posts a body that never ends, so the edge can respond only if it does not wait for the body. */
+async function postUnfinished(headers: Record<string, string>) {
+  const body = new ReadableStream({ start: (controller) => controller.enqueue(Uint8Array.of(10)) })
+  return (await askWith({}, `${ORIGIN}/v1/tunnels/events`, { method: 'POST', body, headers })).status
+}
+
+it('a tunnel refuses a forged key without reading the body', async () => {
+  expect(await postUnfinished({ Authorization: `Bearer ${crypto.randomUUID()}.${'A'.repeat(43)}` })).toBe(410)
+})
+
+it('a tunnel refuses an excessive Content-Length without reading the body', async () => {
+  const { key } = await join('declared')
+  const headers = { Authorization: `Bearer ${key}`, 'Content-Length': String(TUNNEL_POST_LENGTH_MAX + 1) }
+  expect(await postUnfinished(headers)).toBe(413)
 })
 
 it('a tunnel is closed after a malformed or oversized event', async () => {

@@ -8,9 +8,9 @@ import { keyOf, peerOf, signedOf, valueRecord } from '../sample-records.ts'
 import type { Order, Orders, Outcome } from './commands.ts'
 
 export {
-  Bookkeeper,
   DhtShard,
   RelayMailbox,
+  ServiceObject,
   SignalingRoom,
 } from '../../../workers/index.ts'
 

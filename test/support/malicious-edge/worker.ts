@@ -6,7 +6,7 @@ import type { Env } from '../../../workers/core/feature.ts'
 import edge from '../../../workers/index.ts'
 import { ACCOMPLICE_PATH, ORDERS_PATH } from '../accomplice/orders.ts'
 
-export { Bookkeeper, DhtShard, RelayMailbox } from '../../../workers/index.ts'
+export { DhtShard, RelayMailbox, ServiceObject } from '../../../workers/index.ts'
 export { MaliciousRoom as SignalingRoom } from './room.ts'
 
 export default {

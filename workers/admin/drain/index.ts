@@ -2,7 +2,7 @@
 // some clients know no other edge, and mailboxes stay open on every edge.
 
 import { DRAIN_CACHE_MS } from '../../../protocol/admin/drain/limits.ts'
-import { bookkeeper } from '../../../protocol/core/edge/bookkeeper.ts'
+import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import * as s from '../../core/schema.ts'
 
@@ -56,7 +56,7 @@ let known: { readonly atMs: number; readonly leaveInMs: number | undefined } | u
 const isCached = () => known !== undefined && Date.now() - known.atMs < DRAIN_CACHE_MS
 
 async function callSwitch(c: EdgeContext, call: Call): Promise<Response> {
-  const leaveInMs = await bookkeeper<DrainSwitch>(c.env, 'drain')[call]()
+  const leaveInMs = await serviceClient<DrainSwitch>(c.env, 'drain')[call]()
   known = { atMs: Date.now(), leaveInMs }
   return answer(c)
 }

@@ -12,8 +12,8 @@ import {
   storeOf,
   TIME_TRAVEL_MS,
 } from '../../../protocol/admin/recovery/pages.ts'
-import { bookkeeper } from '../../../protocol/core/edge/bookkeeper.ts'
 import type { BudgetService } from '../../../protocol/core/edge/budget/budget.ts'
+import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import type { EdgeContext, EdgeFeature, Namespace, Route } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
 import * as s from '../../core/schema.ts'
@@ -118,7 +118,7 @@ const isInvalid = (error: unknown): error is Error =>
 
 async function listObjects(c: EdgeContext): Promise<Response> {
   const { network, binding, name } = c.req.query()
-  const catalog = bookkeeper<CatalogService>(c.env, 'catalog')
+  const catalog = serviceClient<CatalogService>(c.env, 'catalog')
   for (let after = binding === undefined || name === undefined ? undefined : { binding, name }; ; ) {
     const listed = await catalog.list(network, after)
     const objects = listed.filter((each) => isBackedUp(c, each))
@@ -138,7 +138,7 @@ async function writePage(c: EdgeContext, send: Send): Promise<Response> {
   const write = { restore, number: Number(page), isLast: !!last, mayReplace: !!replace, bytes: content }
   const response = await change(c, send, { kind: 'write', ...write }, (state) => state === restore)
   const { outcome } = (await response.clone().json()) as { outcome: string }
-  if (outcome !== 'skipped') await bookkeeper<BudgetService>(c.env, 'budget').restored(content.length)
+  if (outcome !== 'skipped') await serviceClient<BudgetService>(c.env, 'budget').restored(content.length)
   return response
 }
 

@@ -1,7 +1,7 @@
 // Lets the admin correct the ledger's total of stored bytes, because that total is an estimate and tends to be too high.
 
-import { bookkeeper } from '../../../protocol/core/edge/bookkeeper.ts'
 import type { BudgetService } from '../../../protocol/core/edge/budget/budget.ts'
+import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import type { Route } from '../feature.ts'
 import * as s from '../schema.ts'
 
@@ -18,7 +18,7 @@ export const budgetRoute: Route = {
   bytesMax: 256,
   responses: { 200: s.json('The new total', Stored) },
   async handler(c) {
-    const budget = bookkeeper<BudgetService>(c.env, 'budget')
+    const budget = serviceClient<BudgetService>(c.env, 'budget')
     const excess =
       (await budget.status()).storedBytes - (c.get('body') as s.TypeOf<typeof Stored>).storedBytes
     if (excess > 0) await budget.release(excess)

@@ -3,9 +3,9 @@
 
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
-import { bookkeeper } from '../../../protocol/core/edge/bookkeeper.ts'
 import type { BudgetService, BudgetStatus } from '../../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
+import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import { refuseUnlessAdmin } from '../admin-token.ts'
 import type { EdgeContext, EdgeFeature, Namespace, Route } from '../feature.ts'
 import { isolate } from '../metrics/counters.ts'
@@ -101,7 +101,7 @@ async function health(c: EdgeContext, classes: Classes): Promise<Response> {
 }
 
 async function checkBudget(c: EdgeContext): Promise<Check<BudgetStatus>> {
-  const checked = await check(() => bookkeeper<BudgetService>(c.env, 'budget').status())
+  const checked = await check(() => serviceClient<BudgetService>(c.env, 'budget').status())
   const reason = checked.value?.exhausted
   return reason === undefined ? checked : { ...checked, status: 'quota', reason }
 }

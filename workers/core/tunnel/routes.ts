@@ -53,6 +53,7 @@ export const tunnelRoutes: Routes = {
     access: 'public',
     query,
     headers: { Authorization: s.described('`Bearer`, followed by the key from the first event', s.text()) },
+    authenticate: checkKey,
     body: s.bytes('One event per line. A line may continue in the next request', 'text/plain'),
     bytesMax: TUNNEL_POST_LENGTH_MAX,
     responses: { 204: { description: 'The events were passed to the tunnel' } },
@@ -92,14 +93,24 @@ async function openInbox(c: EdgeContext): Promise<{ socket: WebSocket; key: stri
   return { socket: webSocket as WebSocket, key: await keyOf(c, id) }
 }
 
-async function postEvents(c: EdgeContext): Promise<Response> {
+function presentedKey(c: EdgeContext): { key: string; id: string } {
   const [, key = '', id = ''] =
     /^Bearer (([\w-]{36})\.[\w-]+)$/.exec(c.req.header('Authorization') ?? '') ?? []
-  const closed = () => refuse(c, 410, 'tunnel-closed', 'no open tunnel has this key; open a new one')
-  if (!equalMacs(utf8(key), utf8(await keyOf(c, id)))) return closed()
-  const body = c.get('bytes')
-  const isOpen = await c.env.TUNNEL_INBOXES.getByName(id).forward(new TextDecoder().decode(body))
-  return isOpen ? c.body(null, 204) : closed()
+  return { key, id }
+}
+
+const refuseClosed = (c: EdgeContext) =>
+  refuse(c, 410, 'tunnel-closed', 'no open tunnel has this key; open a new one')
+
+async function checkKey(c: EdgeContext): Promise<Response | undefined> {
+  const { key, id } = presentedKey(c)
+  return equalMacs(utf8(key), utf8(await keyOf(c, id))) ? undefined : refuseClosed(c)
+}
+
+async function postEvents(c: EdgeContext): Promise<Response> {
+  const inbox = c.env.TUNNEL_INBOXES.getByName(presentedKey(c).id)
+  const isOpen = await inbox.forward(new TextDecoder().decode(c.get('bytes')))
+  return isOpen ? c.body(null, 204) : refuseClosed(c)
 }
 
 /** The key is signed, so that a request with a forged key cannot create an object. */

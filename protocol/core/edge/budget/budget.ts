@@ -6,7 +6,7 @@
 // exceeded. To keep the waste small, a payer's first draw covers only the current write. Each later draw also requests an advance. The
 // advance is half of what the payer has spent in this isolate so far, up to `ADVANCE_MAX`.
 
-import { type BookkeeperEnv, bookkeeper } from '../bookkeeper.ts'
+import { type ServiceEnv, serviceClient } from '../service-object.ts'
 import { ADVANCE_MAX, REFUSAL_CACHE_MS } from './limits.ts'
 import { type Amount, type Cost, covers, type Draw, dayOf, NOTHING, plus } from './machine.ts'
 import { quotaError } from './quota.ts'
@@ -54,13 +54,13 @@ const minus = (a: Amount, b: Amount): Amount => ({
  * storage.kv.put(key, value)
  */
 export class Budget {
-  readonly #service: ReturnType<typeof bookkeeper<BudgetService>>
+  readonly #service: ReturnType<typeof serviceClient<BudgetService>>
   readonly #nowMs: () => number
   /** Payments run one at a time. That keeps them in order, and lets queued payments use the advance that an earlier one has drawn. */
   #last: Promise<unknown> = Promise.resolve()
 
-  constructor(env: BookkeeperEnv, nowMs: () => number) {
-    this.#service = bookkeeper<BudgetService>(env, 'budget')
+  constructor(env: ServiceEnv, nowMs: () => number) {
+    this.#service = serviceClient<BudgetService>(env, 'budget')
     this.#nowMs = nowMs
   }
 

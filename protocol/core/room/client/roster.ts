@@ -63,8 +63,8 @@ export function lacks({ access }: Pick<KnownMember, 'access'>, right: number): b
 }
 
 function deadlineOf({ attendance, isLinked, access, graceUntilMs }: KnownMember): number {
-  const isKeptByLink = isLinked && (attendance === 'unconfirmed' || access === undefined)
-  return attendance === 'present' || isKeptByLink ? NEVER : graceUntilMs
+  const isRetainedByLink = isLinked && (attendance === 'unconfirmed' || access === undefined)
+  return attendance === 'present' || isRetainedByLink ? NEVER : graceUntilMs
 }
 
 export class Roster {

@@ -115,7 +115,7 @@ describe('a traced request', () => {
     const headers = { traceparent: `00-${traceId}-${PARENT}-01`, Authorization: `Bearer ${TOKEN}` }
     const { objects } = (await (await fetch(`${edge.url}/health`, { headers })).json()) as { objects: object }
     const classes = Object.keys(objects).sort()
-    // In addition to probing each class, the route calls the Bookkeeper twice: once for the budget and once for the audit.
+    // In addition to probing each class, the route calls the ServiceObject twice: once for the budget and once for the audit.
     const spans = await spansOfTrace(traceId, 5 + 2 * classes.length)
     for (const span of spans) expectSound(span)
     const [own, ...rest] = spans
@@ -127,14 +127,14 @@ describe('a traced request', () => {
       status: { code: 0 },
     })
     expect(calls.map(({ name }) => name).sort()).toEqual(
-      [...classes.map((name) => `${name}.probe`), 'Bookkeeper.run', 'Bookkeeper.run'].sort(),
+      [...classes.map((name) => `${name}.probe`), 'ServiceObject.run', 'ServiceObject.run'].sort(),
     )
     for (const { parentSpanId } of calls) expect(parentSpanId).toBe(own?.spanId)
     expect(work.map(({ name }) => name).sort()).toEqual(
       [
         ...classes.map((name) => `${name} handles probe`),
-        'Bookkeeper handles run',
-        'Bookkeeper handles run',
+        'ServiceObject handles run',
+        'ServiceObject handles run',
       ].sort(),
     )
     expect(new Set(work.map(({ parentSpanId }) => parentSpanId))).toEqual(

@@ -1,13 +1,13 @@
-// How the Worker and other objects call the edge's bookkeeping services, such as the blacklist and the metrics. All services share the
-// class `Bookkeeper`, because an account may have only 100 Durable Object classes. Each object of that class hosts one service, which is
+// How the Worker and other objects call the edge's services, such as the blacklist and the metrics. All services share the
+// class `ServiceObject`, because an account may have only 100 Durable Object classes. Each object of that class hosts one service, which is
 // determined by the object's name.
 
-export interface BookkeeperStub {
+export interface ServiceStub {
   run(method: string, args: readonly unknown[]): Promise<unknown>
 }
 
-export interface BookkeeperEnv {
-  readonly BOOKKEEPERS: { getByName(name: string): BookkeeperStub }
+export interface ServiceEnv {
+  readonly SERVICE_OBJECTS: { getByName(name: string): ServiceStub }
 }
 
 /** The methods of a service as seen by remote callers, for whom every method is asynchronous. */
@@ -22,24 +22,27 @@ export type Remote<Service> = {
  * a service that exists once per deployment. Every call uses a new stub, because a stub stays broken after its object has failed.
  *
  * @example
- * const leaveInMs = await bookkeeper<DrainSwitch>(env, 'drain').leaveInMs()
+ * const leaveInMs = await serviceClient<DrainSwitch>(env, 'drain').leaveInMs()
  */
-export function bookkeeper<Service>(env: BookkeeperEnv, service: string, name = ''): Remote<Service> {
-  const objectName = bookkeeperName(service, name)
+export function serviceClient<Service>(env: ServiceEnv, service: string, name = ''): Remote<Service> {
+  const objectName = serviceObjectName(service, name)
   return new Proxy({} as Remote<Service>, {
     get(_, method) {
       // The proxy must not have a `then` method, or `await` would treat it as a promise.
       if (typeof method !== 'string' || method === 'then') return undefined
-      return (...args: readonly unknown[]) => env.BOOKKEEPERS.getByName(objectName).run(method, args)
+      return (...args: readonly unknown[]) => env.SERVICE_OBJECTS.getByName(objectName).run(method, args)
     },
   })
 }
 
-export function bookkeeperName(service: string, name: string): string {
+export function serviceObjectName(service: string, name: string): string {
   return `${name}#${service}`
 }
 
-export function parseBookkeeperName(objectName: string): { readonly service: string; readonly name: string } {
+export function parseServiceObjectName(objectName: string): {
+  readonly service: string
+  readonly name: string
+} {
   const at = objectName.lastIndexOf('#')
   return { service: objectName.slice(at + 1), name: objectName.slice(0, Math.max(0, at)) }
 }

@@ -1,7 +1,6 @@
-// The one Durable Object class behind all bookkeeping services. Features list their services in `ObjectFeature.services`, and
-// protocol/core/edge/bookkeeper.ts explains how callers reach them.
+// The one Durable Object class behind all services. Features list their services in `ObjectFeature.services`, and
+// protocol/core/edge/service-object.ts explains how callers reach them.
 
-import { parseBookkeeperName } from '../../protocol/core/edge/bookkeeper.ts'
 import type { BudgetService, BudgetStatus } from '../../protocol/core/edge/budget/budget.ts'
 import { BUDGET_SCALE } from '../../protocol/core/edge/budget/limits.ts'
 import {
@@ -11,6 +10,7 @@ import {
   Ledger,
   type LedgerState,
 } from '../../protocol/core/edge/budget/machine.ts'
+import { parseServiceObjectName } from '../../protocol/core/edge/service-object.ts'
 import { AuditLog } from './audit/audit-log.ts'
 import { EdgeObject } from './edge-object.ts'
 import type { ObjectFeature } from './feature.ts'
@@ -77,7 +77,7 @@ type Methods = Readonly<Record<string, ((...args: readonly unknown[]) => unknown
 
 export const CORE: ObjectFeature = { name: 'core', services: { audit: AuditLog, budget: StoredBudget } }
 
-export class Bookkeeper extends EdgeObject<unknown> {
+export class ServiceObject extends EdgeObject<unknown> {
   #service: Methods | undefined
 
   run(method: string, args: readonly unknown[]): unknown {
@@ -97,7 +97,7 @@ export class Bookkeeper extends EdgeObject<unknown> {
   /** Starts the service on its first call, so that health probes and backups do not have to load it. */
   #started(): Methods {
     if (this.#service !== undefined) return this.#service
-    const { service, name } = parseBookkeeperName(this.ctx.id.name ?? '')
+    const { service, name } = parseServiceObjectName(this.ctx.id.name ?? '')
     const Service = [CORE, ...EdgeObject.features].find(({ services }) => services?.[service])?.services?.[
       service
     ]
