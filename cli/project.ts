@@ -106,7 +106,7 @@ export class Project {
     const words = rawName.toLowerCase().match(/[a-z\d]+/g)
     if (words !== null) return words.join('-')
     throw new CommandError(
-      `"${rawName}" cannot name a Worker.`,
+      `Cannot derive a Worker name from "${rawName}", because it has no ASCII letters or digits.`,
       'Put a `name` of letters and digits into package.json.',
     )
   }

@@ -61,7 +61,7 @@ const clients = new WeakMap<object, WaypostClient>()
 /** Returns the client behind an object that `connect()` or `join()` returned. */
 export function clientOf(waypost: object): WaypostClient {
   const client = clients.get(waypost)
-  if (client === undefined) throw new TypeError('expected a client, from await connect()')
+  if (client === undefined) throw new TypeError('expected a client returned by `await connect()`')
   return client
 }
 

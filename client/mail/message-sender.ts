@@ -235,7 +235,7 @@ export class MessageSender {
   fail(id: string, to: PeerId, why: OutboxFailure, cause: unknown): boolean {
     const isOurs = this.#sending.get(id)?.flow !== undefined
     const [code, message] = FAILURES[why]
-    // The message may be from an earlier run, in which case it has been preventing our messages from using the link.
+    // An unread message, even one from an earlier run, keeps newer messages off the link. Now that it has failed, they can proceed.
     for (const flow of [...this.#flows.values()])
       if (!isOurs && flow.to === to && flow.unread.delete(id)) this.#advance(flow)
     const options = cause === undefined ? {} : { cause }

@@ -80,7 +80,7 @@ function connectorOf(waypost: Waypost, caller: string): NodeConnector {
   const connector = connectors.get(waypost)
   if (connector !== undefined) return connector
   throw new TypeError(
-    `${caller}: the first argument must be a client, from await connect() of 'waypost/node'`,
+    `${caller}: the first argument must be a client created by connect() from 'waypost/node'`,
   )
 }
 

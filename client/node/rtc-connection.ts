@@ -75,7 +75,7 @@ export class RtcConnection {
   /** Starts ICE. Throws if the description is invalid. */
   accept(as: 'offer' | 'answer', sdp: string): void {
     if (sdp.match(/^m=\w*/gm)?.join() !== 'm=application')
-      throw new TypeError('a link must have only a data channel section, without audio or video')
+      throw new TypeError('the SDP must contain exactly one data channel section, and no audio or video')
     this.addCandidates([...sdp.matchAll(/^a=(candidate:.*)/gm)].map(([, candidate = '']) => candidate))
     this.#pc.setRemoteDescription(sdp.replace(CANDIDATE_LINES, ''), as)
     this.#mid = /^a=mid:(.*)/m.exec(sdp)?.[1] ?? '0'

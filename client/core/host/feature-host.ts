@@ -95,7 +95,7 @@ export interface FeatureHost {
 export interface RoomControl {
   /** Joins a room that stays hidden from the application, unless the application also joins it. */
   join(name: string, timeoutMs?: number): HiddenRoom
-  /** Returns the application's room of this name, if it is in one. */
+  /** Returns the room with this name, or undefined if the application has not joined it. */
   get(name: string): RoomAccess | undefined
   /** Calls the handler when a member arrives in or departs from any of the application's rooms, or when such a room closes. */
   onMembersChange(handler: () => void): void

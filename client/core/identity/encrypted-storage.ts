@@ -44,13 +44,14 @@ export const IDENTITY_ROW = '~identity'
 export const FENCE_ROW = '~fence '
 
 /** Runs a database operation, and converts any failure into a `storage-failed` error. */
-export async function attempt<Result>(work: () => Result | Promise<Result>): Promise<Result> {
+export async function attempt<Result>(
+  database: 'IndexedDB' | 'SQLite',
+  work: () => Result | Promise<Result>,
+): Promise<Result> {
   try {
     return await work()
   } catch (cause) {
-    throw new WaypostError('storage-failed', `the database on this device failed: ${String(cause)}`, {
-      cause,
-    })
+    throw new WaypostError('storage-failed', `${database} failed: ${String(cause)}`, { cause })
   }
 }
 

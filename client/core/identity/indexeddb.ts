@@ -22,11 +22,11 @@ export const browserDevice: Device = {
   where: 'in this browser',
   extractable: false,
   names: async () => {
-    const all = await attempt(() => indexedDB.databases())
+    const all = await attempt('IndexedDB', () => indexedDB.databases())
     return all.flatMap(({ name }) => (name?.startsWith(PREFIX) ? [name.slice(PREFIX.length)] : []))
   },
   open: (name) =>
-    attempt(async () => {
+    attempt('IndexedDB', async () => {
       const request = indexedDB.open(PREFIX + name)
       request.onupgradeneeded = () =>
         request.result
@@ -35,7 +35,7 @@ export const browserDevice: Device = {
       return new IndexedDb(name, await resultOf(request))
     }),
   erase: async (name) => {
-    await attempt(() => resultOf(indexedDB.deleteDatabase(PREFIX + name)))
+    await attempt('IndexedDB', () => resultOf(indexedDB.deleteDatabase(PREFIX + name)))
   },
 }
 
@@ -128,7 +128,7 @@ class IndexedDb implements Database {
         transaction.abort()
       }
     }
-    return attempt(() => new Promise(transact))
+    return attempt('IndexedDB', () => new Promise(transact))
   }
 }
 

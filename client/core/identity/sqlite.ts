@@ -79,20 +79,20 @@ function deviceOf({ DatabaseSync }: Sqlite, files: Files, subtle: Subtle, direct
     where: `in ${directory}`,
     extractable: true,
     names: () =>
-      attempt(() =>
+      attempt('SQLite', () =>
         filesOf().flatMap((file) =>
           file.endsWith(SUFFIX) ? [unescapeName(file.slice(0, -SUFFIX.length))] : [],
         ),
       ),
     open: (name) =>
-      attempt(() => {
+      attempt('SQLite', () => {
         const path = `${directory}/${escapeName(name)}${SUFFIX}`
         files.mkdirSync(directory, { recursive: true, mode: 0o700 })
         files.closeSync(files.openSync(path, 'a', 0o600))
         return new SqliteDatabase(DatabaseSync, path, subtle)
       }),
     erase: (name) =>
-      attempt(() => {
+      attempt('SQLite', () => {
         const own = escapeName(name) + SUFFIX
         for (const file of filesOf())
           if (file.startsWith(own)) files.rmSync(`${directory}/${file}`, { force: true })
@@ -131,12 +131,12 @@ class SqliteDatabase implements Database {
     if (!(raw instanceof ArrayBuffer)) throw new TypeError('a raw key must be bytes')
     const bytes = concat([Uint8Array.of(locked ? 1 : 0), id, new Uint8Array(raw), sealed])
     const sql = 'INSERT INTO rows VALUES (?, ?) ON CONFLICT DO NOTHING'
-    return attempt(() => Number(this.#connection.prepare(sql).run(IDENTITY_ROW, bytes).changes) > 0)
+    return attempt('SQLite', () => Number(this.#connection.prepare(sql).run(IDENTITY_ROW, bytes).changes) > 0)
   }
 
   read(from: string, to: string, limit = -1): Promise<readonly Row[]> {
     const sql = 'SELECT rowKey, bytes FROM rows WHERE rowKey >= ? AND rowKey < ? ORDER BY rowKey LIMIT ?'
-    return attempt(() => this.#connection.prepare(sql).all(from, to, limit) as readonly Row[])
+    return attempt('SQLite', () => this.#connection.prepare(sql).all(from, to, limit) as readonly Row[])
   }
 
   async raise({ name, token }: Fence): Promise<void> {
@@ -144,7 +144,7 @@ class SqliteDatabase implements Database {
   }
 
   write(changes: ReadonlyMap<string, Uint8Array | undefined>, fence?: Fence): Promise<boolean> {
-    return attempt(() => {
+    return attempt('SQLite', () => {
       this.#connection.exec('BEGIN IMMEDIATE')
       try {
         const put = this.#connection.prepare('INSERT OR REPLACE INTO rows VALUES (?, ?)')

@@ -85,7 +85,7 @@ export class MeshRepublisher {
 
   /** Adds a record, which is due for publication immediately. */
   add(publication: MeshPublication, nowMs: number): void {
-    // A key can have both a record and a provider entry, such as a value that its owner also provides.
+    // A key can have both a record and a provider entry, for example when a peer publishes a value and also provides it.
     const name = publication.itemKind + toBase64url(publication.key)
     if (!this.#publications.has(name) && this.#publications.size >= MESH_PUBLISHED_MAX)
       throw new RangeError(`more than ${MESH_PUBLISHED_MAX} records are published`)
