@@ -299,11 +299,11 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     const router = this.features?.extensions.messageRouter
     if (router === undefined || isForEndpoint || id === undefined) return byLink(link, options.timeoutMs)
     // The router may hold the message for a while, and by then another link may lead to the peer.
-    const newest = link && {
-      endpoint: () => this.#linkTo(to, 'send')?.connectionId,
+    const newest = {
+      endpoint: () => this.#linkTo(to)?.connectionId,
       send: (timeoutMs: number) => byLink(this.#linkTo(to, 'send'), timeoutMs),
     }
-    return router.send({ to: peer, channel, id, data: bytes, options, link: newest })
+    return router.send({ to: peer, channel, id, data: bytes, options, isConnected: !!link, link: newest })
   }
 
   /** Number of the application's reliable messages that have not been delivered yet. */
@@ -328,12 +328,16 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     return this.#linkTo(to, 'request') ?? this.#unreachable(typeof to === 'string' ? to : to.id)
   }
 
-  /** Returns the link to the endpoint in `to`. If that endpoint is not connected, returns the link to another endpoint of the peer. */
-  #linkTo(to: To, what: string): PeerLink | undefined {
+  /**
+   * Returns the link to the endpoint in `to`. If that endpoint is not connected, returns the link to another endpoint of the peer. If
+   * `what` names a call of the application, this throws when `to` is invalid or the client is closed.
+   */
+  #linkTo(to: To, what?: string): PeerLink | undefined {
     const { id, connectionId = '' } = (typeof to === 'string' ? { id: to } : to) as Partial<Endpoint> &
       Contact
     const toEndpoint = this.links.all.get(connectionId)
-    const link = toEndpoint?.isKnown && toEndpoint.id === id ? toEndpoint : this.links.find(id, what)
+    const toPeer = () => (what === undefined ? this.links.of(id) : this.links.find(id, what))
+    const link = toEndpoint?.isKnown && toEndpoint.id === id ? toEndpoint : toPeer()
     return link?.isVisible ? link : undefined
   }
 

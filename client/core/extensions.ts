@@ -53,13 +53,14 @@ export interface RoutedMessage {
   readonly id: Uint8Array
   readonly data: Uint8Array
   readonly options: MailOptions
-  /** Undefined if the client has no link to the peer. */
-  readonly link: MessageLink | undefined
+  /** Whether the client had a link to the peer when the application sent the message. */
+  readonly isConnected: boolean
+  readonly link: MessageLink
 }
 
 /** A link to the peer's newest endpoint. The endpoint can change while the router holds the message. */
 export interface MessageLink {
-  /** Returns the connection id of the peer's newest endpoint. */
+  /** Returns the connection id of the peer's newest endpoint, or undefined while there is no link. */
   endpoint(): string | undefined
   /** Sends the message over the link. Settles when the link has delivered it or given up. */
   send(timeoutMs: number): Promise<Via>

@@ -37,8 +37,9 @@ export interface OutgoingMessage {
   /** Undefined for the default lifetime. */
   readonly ttlMs: number | undefined
   readonly signal: AbortSignal | undefined
-  /** Undefined if there is no link to the peer. */
-  readonly link: MessageLink | undefined
+  /** Whether there was a link to the peer when the application sent the message. */
+  readonly isConnected: boolean
+  readonly link: MessageLink
 }
 
 export interface ReceivedMessage {
@@ -175,12 +176,12 @@ class ChannelRouter implements MessageRouter {
     this.#mail?.peerLeft(peer)
   }
 
-  async #send({ to, id, data, options, link }: RoutedMessage, timeoutMs: number): Promise<Via> {
+  async #send({ to, id, data, options, isConnected, link }: RoutedMessage, timeoutMs: number): Promise<Via> {
     await this.#host.allOpen // If mail failed to load, this tries again.
     const { priority = 'normal', ttlMs, signal } = options
     if (this.#mail !== undefined)
-      return (await this.#mail.send({ to, id, data, priority, ttlMs, signal, link })).via
-    if (link !== undefined) return link.send(timeoutMs)
+      return (await this.#mail.send({ to, id, data, priority, ttlMs, signal, isConnected, link })).via
+    if (isConnected) return link.send(timeoutMs)
     throw new WaypostError('peer-unreachable', `the peer ${to} is in no room with this client`, {
       cause: this.problem,
       hint: 'Mail did not open. `cause` says why.',

@@ -11,6 +11,10 @@
 // receipt arrives in time. If it does not, they also go through the mailbox. Unread messages are listed in storage, so this rule also
 // covers mail that was sent before a reload.
 //
+// A sender that is faster than the mailbox always has unread mail, so waiting for all of it to be read would
+// keep that sender off the link for good. Instead, each `read` receipt lets the link take over the backlog:
+// it carries all unread messages again, in order, provided that we still have every one of them.
+//
 // A peer with several devices gets everything by mail. A link reaches only one device, and the other devices would receive their copies
 // late, with no way to order them relative to other mail.
 
@@ -54,20 +58,36 @@ const MAIL_OUTBOX_BYTES_MAX = 32 * MIB
  */
 const DEVICES_WAIT_MS = 2_000
 
+/**
+ * How many messages a flow keeps for the link after the mailbox of a connected peer has stored them. They cover the time that a receipt
+ * takes to arrive.
+ */
+const MAILED_KEPT_MAX = 32
+
+/** What a link needs to carry a message. */
+interface LinkCopy {
+  readonly message: MailedMessage
+  readonly link: MessageLink
+  readonly signal: AbortSignal | undefined
+}
+
 /** The ordered flow of this tab's messages to one peer at one priority. */
 interface Flow {
   readonly key: string
   readonly to: PeerId
   /** Messages whose copy the outbox holds back, in the order in which they were sent. */
   readonly held: Set<string>
-  /** Messages that were released to the mailbox and are not known to be read, in order. */
-  unread: Set<string>
+  /**
+   * Messages that were released to the mailbox and are not known to be read, in order. One without a copy can only arrive by mail, and also
+   * stands for the earlier ones.
+   */
+  unread: Map<string, LinkCopy | undefined>
   /** Messages that a link is trying to deliver. */
   readonly onLink: Set<string>
   /** The connection id of the peer's tab that the link leads to. */
   tab: string | undefined
   /** Messages that are waiting to be sent over the link, in order. */
-  readonly waiting: Map<string, MessageLink>
+  waiting: Map<string, LinkCopy>
   stall: Alarm | undefined
   /** Messages stay off the link until we know the peer's devices and which earlier mail is unread. */
   state: 'new' | 'preparing' | 'ready'
@@ -77,6 +97,7 @@ interface Sending {
   readonly message: MailedMessage
   /** Undefined if the message came from another tab. */
   readonly flow: Flow | undefined
+  readonly copy?: LinkCopy
   readonly resolve: (receipt: Receipt) => void
   readonly reject: (error: WaypostError) => void
   /** Why the message cannot be mailed. It fails with this error unless the link delivers it. */
@@ -119,12 +140,12 @@ export class MessageSender {
   }
 
   /** Resolves when a link or a mailbox has the message. */
-  async send({ link, signal, ...message }: OutgoingMessage): Promise<Receipt> {
+  async send({ isConnected, link, signal, ...message }: OutgoingMessage): Promise<Receipt> {
     const id = toBase64url(message.id)
     if (signal?.aborted) throw new WaypostError('aborted', 'send was aborted', { cause: signal.reason })
     if (this.#isClosed) throw new WaypostError('closed', 'this Waypost is closed')
     if (message.data.length > MAIL_MESSAGE_BYTES_MAX) {
-      if (link !== undefined) return { id, via: await link.send(message.ttlMs ?? MAIL_TTL_MS) }
+      if (isConnected) return { id, via: await link.send(message.ttlMs ?? MAIL_TTL_MS) }
       const problem = `a mailed message can have at most ${MAIL_MESSAGE_BYTES_MAX} bytes; use a stream for larger data`
       throw new WaypostError('too-large', problem)
     }
@@ -137,10 +158,11 @@ export class MessageSender {
     try {
       return await new Promise((resolve, reject) => {
         const flow = this.#flowOf(message)
-        this.#sending.set(id, { message, flow, resolve, reject })
+        const copy = { message, link, signal }
+        this.#sending.set(id, { message, flow, copy, resolve, reject })
         flow.held.add(id)
-        if (link === undefined) return this.peerLeft(message.to)
-        flow.waiting.set(id, link)
+        if (!isConnected) return this.peerLeft(message.to)
+        flow.waiting.set(id, copy)
         this.#store(id)
         if (flow.state === 'new') void this.#prepare(flow, message)
         this.#advance(flow)
@@ -187,6 +209,7 @@ export class MessageSender {
       if (flow.to !== peer) continue
       const abandoned = [...flow.onLink]
       flow.onLink.clear()
+      for (const id of flow.unread.keys()) if (!this.#sending.has(id)) flow.unread.set(id, undefined)
       this.#release(flow)
       for (const id of abandoned) {
         const error = this.#sending.get(id)?.mailError
@@ -204,6 +227,7 @@ export class MessageSender {
       if (flow.to !== to || !flow.unread.has(id)) continue
       forgetBefore(flow, id)
       flow.unread.delete(id)
+      takeOverBacklog(flow)
       this.#advance(flow)
     }
   }
@@ -225,9 +249,13 @@ export class MessageSender {
   }
 
   mailed(id: string): void {
-    const flow = this.#sending.get(id)?.flow
-    // This message's receipt will imply that the earlier ones have been read too.
-    if (flow?.unread.has(id) && !flow.onLink.has(id)) forgetBefore(flow, id)
+    const { flow, copy } = this.#sending.get(id) ?? {}
+    if (flow?.unread.has(id) && !flow.onLink.has(id)) {
+      if (!isUsable(copy) || [...flow.unread.keys()].indexOf(id) >= MAILED_KEPT_MAX) {
+        forgetBefore(flow, id) // This message's receipt will imply that the earlier ones have been read too.
+        flow.unread.set(id, undefined)
+      }
+    }
     this.#take(id)?.resolve({ id, via: 'mailbox' })
   }
 
@@ -273,7 +301,7 @@ export class MessageSender {
       key,
       to,
       held: new Set(),
-      unread: new Set(),
+      unread: new Map(),
       onLink: new Set(),
       tab: undefined,
       waiting: new Map(),
@@ -293,7 +321,8 @@ export class MessageSender {
       ({ id, expiresAtMs }) =>
         !this.#sending.has(id) && !this.#read.has(`${flow.to} ${id}`) && expiresAtMs > wallClockMs(),
     )
-    flow.unread = new Set([...earlier.map(({ id }) => id), ...flow.unread])
+    const unknown = earlier.filter(({ id }) => !flow.unread.has(id))
+    flow.unread = new Map([...unknown.map(({ id }) => [id, undefined] as const), ...flow.unread])
     if (this.#prepared.size >= MAIL_PEERS_MAX) this.#prepared.clear()
     if (earlier.length === 0) this.#prepared.add(flow.key)
     flow.state = 'ready'
@@ -312,18 +341,18 @@ export class MessageSender {
     if (this.#flows.get(flow.key) !== flow) return
     const [next] = flow.waiting.values()
     // If the peer has reloaded or crashed, its new link would overtake whatever is stuck on the old one.
-    if (next !== undefined && flow.onLink.size > 0 && next.endpoint() !== flow.tab)
+    if (next !== undefined && flow.onLink.size > 0 && next.link.endpoint() !== flow.tab)
       return this.peerLeft(flow.to)
     if (next !== undefined && this.#needsMail(flow)) return this.#release(flow)
-    if (next !== undefined && flow.state === 'ready' && [...flow.unread].every((id) => flow.onLink.has(id)))
-      for (const [id, link] of flow.waiting) void this.#sendByLink(flow, id, link)
+    const isForLink = (id: string) => flow.onLink.has(id) || flow.waiting.has(id)
+    if (next !== undefined && flow.state === 'ready' && [...flow.unread.keys()].every(isForLink))
+      for (const [id, copy] of flow.waiting) void this.#sendByLink(flow, id, copy)
     if (flow.held.size > 0) flow.stall ??= setAlarm(nowMs() + MAIL_LINK_STALL_MS, () => this.#release(flow))
     else cancelStall(flow)
     if (flow.held.size + flow.unread.size + flow.onLink.size === 0) this.#flows.delete(flow.key)
   }
 
-  async #sendByLink(flow: Flow, id: string, link: MessageLink): Promise<void> {
-    const { message } = this.#sending.get(id) as Sending
+  async #sendByLink(flow: Flow, id: string, { message, link }: LinkCopy): Promise<void> {
     flow.waiting.delete(id)
     flow.onLink.add(id)
     try {
@@ -357,7 +386,7 @@ export class MessageSender {
     const ids = [...flow.held]
     flow.held.clear()
     flow.waiting.clear()
-    for (const id of ids) flow.unread.add(id)
+    for (const id of ids) flow.unread.set(id, this.#sending.get(id)?.copy)
     for (const id of ids) {
       if (this.#outbox?.has(id)) this.#outbox.dispatch({ kind: 'release', id })
       else this.#store(id)
@@ -425,8 +454,26 @@ export class MessageSender {
   }
 }
 
+/**
+ * Queues the unread messages for the link, if it can carry them all. Only a receipt starts this, because it shows that the peer uses mail,
+ * and therefore drops the messages that it gets twice.
+ */
+function takeOverBacklog(flow: Flow): void {
+  const backlog = new Map<string, LinkCopy>()
+  for (const [id, copy] of flow.unread) {
+    if (flow.onLink.has(id)) continue
+    if (!isUsable(copy)) return
+    backlog.set(id, copy)
+  }
+  if (flow.state === 'ready') flow.waiting = new Map([...backlog, ...flow.waiting])
+}
+
+function isUsable(copy: LinkCopy | undefined): copy is LinkCopy {
+  return copy?.link.endpoint() !== undefined && !copy.signal?.aborted
+}
+
 function forgetBefore({ unread }: Flow, id: string): void {
-  for (const earlier of unread) {
+  for (const earlier of unread.keys()) {
     if (earlier === id) return
     unread.delete(earlier)
   }

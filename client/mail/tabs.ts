@@ -17,7 +17,7 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type Alarm, type MailReceipt, nowMs, type Receipt, type Storage, setAlarm } from '../core/index.ts'
 import type { OutgoingMessage, ReceivedMessage } from './channel-router.ts'
 
-export type MailedMessage = Omit<OutgoingMessage, 'link' | 'signal'>
+export type MailedMessage = Omit<OutgoingMessage, 'isConnected' | 'link' | 'signal'>
 
 export type TabMessage =
   /** A follower sends `ping` to check that there is a leader, and the leader replies with `pong`. */

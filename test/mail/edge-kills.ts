@@ -93,6 +93,8 @@ export async function killEdges({ clients, kills, print = () => {} }: EdgeTerms)
     returnMs.push(performance.now() - upMs)
     print(`killed ${kill + 1} times; back within ${Math.round(Math.max(...backMs))} ms`)
     await expectMail('after the first edge returned')
+    if (!(await talk.confirmsLinks()))
+      faults.push('not all clients returned to their links after the first edge returned')
   }
   await talk.end()
   const { lost, twice } = await talk.verify()
@@ -130,6 +132,8 @@ class Talk {
   readonly #going: Promise<void>[]
   /** For each client, when it sent the latest message that a mailbox has confirmed. */
   readonly #mailedAtMs = new Map<Person, number>()
+  /** For each client, when it sent the latest message that a link has confirmed. */
+  readonly #linkedAtMs = new Map<Person, number>()
   #over = false
 
   constructor(people: readonly Person[]) {
@@ -170,7 +174,10 @@ class Talk {
       if (via === 'mailbox') {
         this.byMailbox++
         this.#mailedAtMs.set(from, beganMs)
-      } else this.byLink++
+      } else {
+        this.byLink++
+        this.#linkedAtMs.set(from, beganMs)
+      }
       if (via !== 'mailbox' && beganMs > this.sinceMs) from.talksAtMs ||= performance.now()
     } catch {
       this.failed++
@@ -179,11 +186,17 @@ class Talk {
 
   /** Resolves to true once every client has sent a new message that a mailbox confirmed. */
   confirmsMail(): Promise<boolean> {
+    return this.#confirms(this.#mailedAtMs, MAIL_MS_MAX)
+  }
+
+  /** Resolves to true once every client has sent a new message that a link confirmed, so no sender is stuck behind its mail. */
+  confirmsLinks(): Promise<boolean> {
+    return this.#confirms(this.#linkedAtMs, BACK_MS_MAX)
+  }
+
+  #confirms(sentAtMs: ReadonlyMap<Person, number>, withinMs: number): Promise<boolean> {
     const sinceMs = performance.now()
-    return until(
-      () => this.#people.every((person) => (this.#mailedAtMs.get(person) ?? 0) > sinceMs),
-      MAIL_MS_MAX,
-    )
+    return until(() => this.#people.every((person) => (sentAtMs.get(person) ?? 0) > sinceMs), withinMs)
   }
 
   async end(): Promise<void> {
