@@ -2,6 +2,7 @@
 // acknowledged before the application receives it. It is deleted from storage once the application has
 // handled it, so a crash in between causes a redelivery rather than a loss.
 
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { concat } from '../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../protocol/core/base/drops.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -175,6 +176,8 @@ export interface ReaderListener {
 const RETRY_MS = 2_000
 /** Deletions of handled messages are batched for this long. */
 const DELETE_TOGETHER_MS = 20
+/** How many messages that arrived over a link are remembered, in case a mailed copy follows and needs a `read` receipt. */
+const HANDLED_BY_LINK_MAX = 4_096
 
 interface FinishedMessage extends InboxMessage {
   readonly state: 'read' | 'failed'
@@ -195,6 +198,7 @@ export class EnvelopeReader {
   readonly #reassembly: Reassembly
   /** The keys of messages that have been decrypted but not yet delivered to the application. */
   readonly #waiting = new Set<string>()
+  readonly #handledByLink = new BoundedMap<string, true>(HANDLED_BY_LINK_MAX)
   #envelopes: ReceivedEnvelope[] = []
   #isReading = false
   #isClosed = false
@@ -235,6 +239,14 @@ export class EnvelopeReader {
 
   isWaiting(from: PeerId, id: Uint8Array): boolean {
     return this.#waiting.has(keyOf(from, id))
+  }
+
+  /**
+   * Records that the application has handled a message before any mailed copy arrived. Such a copy is dropped, but its sender may have
+   * been told `via: 'mailbox'`, and then waits for a `read` receipt.
+   */
+  handledByLink(from: PeerId, id: Uint8Array): void {
+    this.#handledByLink.set(keyOf(from, id), true)
   }
 
   /** Commits pending deletions, so that handled messages are not delivered again. */
@@ -341,7 +353,7 @@ export class EnvelopeReader {
   }
 
   #add(message: Omit<InboxMessage, 'order'>, batch: Batch): void {
-    this.#addDelivered(message.from, message.id, batch)
+    this.#addReceipt(message.from, message.id, batch)
     if (!this.#state.ids.add(message.from, message.id)) return // The message has already arrived by link or by mail.
     this.#waiting.add(keyOf(message.from, message.id))
     const order = this.#nextOrder++
@@ -356,15 +368,18 @@ export class EnvelopeReader {
     batch: Batch,
   ): Promise<void> {
     const [id, { sentAtMs }] = [part.id.slice(), part]
-    if (this.#state.ids.has(from, id)) return this.#addDelivered(from, id, batch) // It has already arrived in full.
+    // The message has already arrived in full. Only its last part gets a receipt, so that the sender gets just one.
+    if (this.#state.ids.has(from, id))
+      return part.index === part.count - 1 ? this.#addReceipt(from, id, batch) : undefined
     const data = await this.#reassembly.add(from, part, batch.changes)
     if (data === undefined) return
     if (typeof data === 'string') return this.#listener.dropped(data)
     this.#add({ from, id, sentAtMs, data, priority }, batch)
   }
 
-  #addDelivered(from: PeerId, id: Uint8Array, { changes, senders }: Batch): void {
-    this.#state.addReceipt(from, { id, state: 'delivered' }, changes)
+  #addReceipt(from: PeerId, id: Uint8Array, { changes, senders }: Batch): void {
+    const state = this.#handledByLink.has(keyOf(from, id)) ? 'read' : 'delivered'
+    this.#state.addReceipt(from, { id, state }, changes)
     senders.add(from)
   }
 

@@ -69,6 +69,8 @@ interface LinkCopy {
   readonly message: MailedMessage
   readonly link: MessageLink
   readonly signal: AbortSignal | undefined
+  /** When the message's `ttlMs` ends, in monotonic time. */
+  readonly expiresAtMs: number
 }
 
 /** The ordered flow of this tab's messages to one peer at one priority. */
@@ -158,7 +160,7 @@ export class MessageSender {
     try {
       return await new Promise((resolve, reject) => {
         const flow = this.#flowOf(message)
-        const copy = { message, link, signal }
+        const copy = { message, link, signal, expiresAtMs: nowMs() + (message.ttlMs ?? MAIL_TTL_MS) }
         this.#sending.set(id, { message, flow, copy, resolve, reject })
         flow.held.add(id)
         if (!isConnected) return this.peerLeft(message.to)
@@ -190,6 +192,12 @@ export class MessageSender {
       this.#tabs.post({ kind: 'settled', id, outcome: { code, message, hint } })
     this.#sending.set(id, { message, flow: undefined, resolve, reject })
     this.#store(id)
+  }
+
+  /** Forgets a message that another tab has aborted, or has delivered over its own link. */
+  cancelForTab(id: string): void {
+    this.#sending.delete(id)
+    this.#outbox?.dispatch({ kind: 'cancel', id })
   }
 
   /**
@@ -352,12 +360,12 @@ export class MessageSender {
     if (flow.held.size + flow.unread.size + flow.onLink.size === 0) this.#flows.delete(flow.key)
   }
 
-  async #sendByLink(flow: Flow, id: string, { message, link }: LinkCopy): Promise<void> {
+  async #sendByLink(flow: Flow, id: string, { message, link, expiresAtMs }: LinkCopy): Promise<void> {
     flow.waiting.delete(id)
     flow.onLink.add(id)
     try {
       flow.tab = link.endpoint()
-      const via = await link.send(message.ttlMs ?? MAIL_TTL_MS)
+      const via = await link.send(Math.max(1, Math.floor(expiresAtMs - nowMs())))
       flow.onLink.delete(id)
       const isMailed = flow.unread.delete(id) && this.#needsMail(flow)
       cancelStall(flow)
@@ -469,7 +477,7 @@ function takeOverBacklog(flow: Flow): void {
 }
 
 function isUsable(copy: LinkCopy | undefined): copy is LinkCopy {
-  return copy?.link.endpoint() !== undefined && !copy.signal?.aborted
+  return copy?.link.endpoint() !== undefined && !copy.signal?.aborted && copy.expiresAtMs > nowMs()
 }
 
 function forgetBefore({ unread }: Flow, id: string): void {

@@ -41,13 +41,17 @@ it.for([
     alicesProxy.slowDown({ delayMs })
     bobsProxy.slowDown({ delayMs: delayMs * 4 })
     const outcomes: Promise<Via | 'failed'>[] = []
+    const mailed: string[] = []
     let latest: Via | 'failed' | undefined
     const timer = setInterval(() => {
       const sending = alice.mail.send(outcomes.length + 1, { to: bob.id })
       outcomes.push(
         sending
           .then(
-            ({ via }) => via,
+            ({ id, via }) => {
+              if (via === 'mailbox') mailed.push(id)
+              return via
+            },
             () => 'failed' as const,
           )
           .then((outcome) => (latest = outcome)),
@@ -62,5 +66,9 @@ it.for([
     expect(await Promise.all(outcomes)).not.toContain('failed')
     expect((await alice.mail.send(outcomes.length + 1, { to: bob.id })).via).toBe('relay')
     await expect.poll(bob.messages).toEqual(Array.from({ length: outcomes.length + 2 }, (_, i) => i))
+    // A message that resolved with `via: 'mailbox'` is reported as read once, even if its link copy arrived first.
+    const readsOf = (id: string) =>
+      alice.receipts.filter((one) => one.id === id && one.state === 'read').length
+    await expect.poll(() => mailed.map(readsOf), { timeout: 10_000 }).toEqual(mailed.map(() => 1))
   },
 )
