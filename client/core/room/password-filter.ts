@@ -72,9 +72,13 @@ export async function joinWithPassword(room: ProtectedRoom, owner: BroadcastOwne
   await connection.start()
 }
 
-/** A member sends its proof before any message. If no proof has arrived and we stayed connected, the member has therefore sent nothing. */
-function mayHaveSent({ state, wasInterrupted, member }: PasswordCheck): boolean {
-  return state === 'challenged' ? Boolean(wasInterrupted || member.joinedWhileOffline) : state !== 'different'
+/**
+ * A member that has challenged us sends its proof before any message. If that proof has not arrived and we stayed connected, the member has
+ * sent nothing. A member that has not challenged us may still trust us from our previous join, and then sends without waiting.
+ */
+function mayHaveSent({ state, theirNonce, wasInterrupted, member }: PasswordCheck): boolean {
+  if (state !== 'challenged') return state !== 'different'
+  return theirNonce === undefined || Boolean(wasInterrupted || member.joinedWhileOffline)
 }
 
 class PasswordFilter implements RoomListener {
