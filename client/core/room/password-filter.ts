@@ -72,13 +72,19 @@ export async function joinWithPassword(room: ProtectedRoom, owner: BroadcastOwne
   await connection.start()
 }
 
+/** The clients that have joined a room with a password before. Other members may not have noticed that such a client left. */
+const hasJoinedBefore = new WeakSet<BroadcastOwner>()
+
 /**
- * A member that has challenged us sends its proof before any message. If that proof has not arrived and we stayed connected, the member has
- * sent nothing. A member that has not challenged us may still trust us from our previous join, and then sends without waiting.
+ * A member sends its proof before any message, so if no proof has arrived and we stayed connected, the member has sent nothing. The
+ * exception is a member that still trusts us from our previous join. It does not challenge us, and sends without waiting for our challenge.
  */
-function mayHaveSent({ state, theirNonce, wasInterrupted, member }: PasswordCheck): boolean {
+function mayHaveSent(
+  { state, theirNonce, wasInterrupted, member }: PasswordCheck,
+  isRejoin: boolean,
+): boolean {
   if (state !== 'challenged') return state !== 'different'
-  return theirNonce === undefined || Boolean(wasInterrupted || member.joinedWhileOffline)
+  return Boolean(wasInterrupted || member.joinedWhileOffline) || (isRejoin && theirNonce === undefined)
 }
 
 class PasswordFilter implements RoomListener {
@@ -87,6 +93,7 @@ class PasswordFilter implements RoomListener {
   readonly #owner: BroadcastOwner
   readonly #key: Uint8Array
   readonly #listener: RoomListener
+  readonly #isRejoin: boolean
   readonly #checks = new Map<KnownMember, PasswordCheck>()
   /** `accepted` means that our password is right, but proofs from more members are still expected. */
   #state: 'connecting' | 'challenging' | 'accepted' | 'inside' = 'connecting'
@@ -98,6 +105,8 @@ class PasswordFilter implements RoomListener {
     this.#owner = owner
     this.#key = key
     this.#listener = room.connection.listener
+    this.#isRejoin = hasJoinedBefore.has(owner)
+    hasJoinedBefore.add(owner)
   }
 
   entered(): void {
@@ -137,7 +146,7 @@ class PasswordFilter implements RoomListener {
     this.#checks.delete(member)
     if (this.proven.delete(member)) this.#listener.departed(member, departure)
     // The application never saw this member, although it may have known the password and sent messages.
-    else if (this.#hasEntered && check !== undefined && mayHaveSent(check))
+    else if (this.#hasEntered && check !== undefined && mayHaveSent(check, this.#isRejoin))
       this.broadcastReported({ kind: 'missedUnknownSender' })
     this.#decide()
   }

@@ -301,17 +301,15 @@ export class Contract implements Observer {
     this.#stage.count('events: missed without a peer')
     this.#missedUnknownSenderAtMs.set(membership, this.#nowMs)
     // In a room with a password, the event also reports a member that left before its proof of the password arrived.
-    const hasJustLeftEarly = ({ name, plan, startedAtMs, endedAtMs }: Membership) =>
-      name === membership.name &&
-      plan.password !== undefined &&
-      endedAtMs <= startedAtMs + PROMPTLY_MS &&
-      endedAtMs >= this.#nowMs - PROMPTLY_MS
-    if ([...this.clients.values()].some(({ memberships }) => memberships.some(hasJustLeftEarly))) return
     const unproven = [...this.clients.values()].filter(({ memberships }) =>
       memberships.some(
         ({ name, plan, isOpen }) => name === membership.name && plan.password !== undefined && !isOpen,
       ),
     )
+    // A client that has rejoined cannot rule out that such a member still trusted it, and sent messages without a proof.
+    const hasRejoined =
+      membership.client.memberships.filter(({ name }) => name === membership.name).length > 1
+    if (hasRejoined && unproven.some((other) => other !== membership.client)) return
     if (
       !this.#faults.affected(
         [membership.client, ...unproven].map(({ page }) => page),
