@@ -306,10 +306,13 @@ export class Contract implements Observer {
         ({ name, plan, isOpen }) => name === membership.name && plan.password !== undefined && !isOpen,
       ),
     )
-    // A client that has rejoined cannot rule out that such a member still trusted it, and sent messages without a proof.
+    // A client that has rejoined cannot rule out that a member which left or was cut off still trusted it, and sent without a proof.
     const hasRejoined =
       membership.client.memberships.filter(({ name }) => name === membership.name).length > 1
-    if (hasRejoined && unproven.some((other) => other !== membership.client)) return
+    const isGone = (other: Client) =>
+      other !== membership.client && (unproven.includes(other) || this.#faults.affected([other.page], 0))
+    if (hasRejoined && membership.plan.password !== undefined && [...this.clients.values()].some(isGone))
+      return
     if (
       !this.#faults.affected(
         [membership.client, ...unproven].map(({ page }) => page),
