@@ -4,9 +4,12 @@ import type { Storage } from './storage.ts'
 
 export function memoryStorage(): Storage {
   const values = new Map<string, Uint8Array>()
-  const { compare } = new Intl.Collator('en', { numeric: true })
-  const order = (one: string, other: string) =>
-    compare(one, other) || Number(one > other) - Number(one < other)
+  // The first collator of a page takes more than 10 ms to create, so it must not be created during `connect()`.
+  let collator: Intl.Collator | undefined
+  const order = (one: string, other: string) => {
+    collator ??= new Intl.Collator('en', { numeric: true })
+    return collator.compare(one, other) || Number(one > other) - Number(one < other)
+  }
   const locks = new Map<string, Promise<void>>()
   const storage: Storage = {
     get: async (key) => values.get(key)?.slice(),
