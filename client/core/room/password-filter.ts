@@ -77,14 +77,13 @@ const hasJoinedBefore = new WeakSet<BroadcastOwner>()
 
 /**
  * A member sends its proof before any message, so if no proof has arrived and we stayed connected, the member has sent nothing. The
- * exception is a member that still trusts us from our previous join. It does not challenge us, and sends without waiting for our challenge.
+ * exception is a member that still trusts us, from our previous join or from before it timed out. It sends without challenging us first.
  */
-function mayHaveSent(
-  { state, theirNonce, wasInterrupted, member }: PasswordCheck,
-  isRejoin: boolean,
-): boolean {
+function mayHaveSent(check: PasswordCheck, isRejoin: boolean): boolean {
+  const { state, theirNonce, wasInterrupted, member, held } = check
   if (state !== 'challenged') return state !== 'different'
-  return Boolean(wasInterrupted || member.joinedWhileOffline) || (isRejoin && theirNonce === undefined)
+  if (wasInterrupted || member.joinedWhileOffline) return true
+  return theirNonce === undefined && (isRejoin || held.length > 0)
 }
 
 class PasswordFilter implements RoomListener {
