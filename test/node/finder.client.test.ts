@@ -254,5 +254,5 @@ it('explains what is wrong with invalid arguments to findPeers', async () => {
   expect(() => findPeers(waypost, 'group')).toThrow('must set `accept`')
   expect(() => findPeers(waypost, '')).toThrow('name of the group')
   expect(() => findPeers(waypost, 'group', { list: ['no port'] })).toThrow('must be an array of addresses')
-  expect(() => findPeers({} as Waypost, 'group')).toThrow("connect() of 'waypost/node'")
+  expect(() => findPeers({} as Waypost, 'group')).toThrow("connect() from 'waypost/node'")
 })
