@@ -113,19 +113,26 @@ it('charges infrequent DHT writes for every row that they cause, including the m
   const list = await signProvided(peer, keys, { ttlSeconds: 86_400, region: 'weur', createdMs: Date.now() })
   await request(`${url}/v1/dht/providers`, peer, 'POST', list)
   await quiet.advance(60_000)
-  const before = await ledger(quiet)
+  // The clock advances by more than two hours and may cross midnight UTC, which resets `rowsToday`. So we add up the increases.
+  let [charged, last] = [0, (await ledger(quiet)).rowsToday]
+  const addCharges = async () => {
+    const { rowsToday } = await ledger(quiet)
+    charged += rowsToday < last ? rowsToday : rowsToday - last
+    last = rowsToday
+  }
   await quiet.resetMeters()
   for (let round = 0; round < count; round++) {
     await quiet.replaceIsolates()
     await put(60)
+    await addCharges()
     await quiet.advance(300_000)
+    await addCharges()
   }
   await quiet.advance(7_200_000)
+  await addCharges()
   const written = (await quiet.meters()).by.rowsWritten
-  // Other metrics rows, such as the history, are bounded separately.
-  const own = Object.entries(written).filter(([label]) => !label.includes('#metrics.'))
+  // Other metrics rows, such as the history, are bounded separately. The audit and status rows come from this test's own ledger reads.
+  const own = Object.entries(written).filter(([label]) => !/#(metrics\.|audit\.|budget\.status)/.test(label))
   const rows = own.reduce((sum, [, each]) => sum + each, count)
-  expect(rows, JSON.stringify(written)).toBeLessThanOrEqual(
-    (await ledger(quiet)).rowsToday - before.rowsToday,
-  )
+  expect(rows, JSON.stringify(written)).toBeLessThanOrEqual(charged)
 })
