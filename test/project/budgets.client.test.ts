@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { withRetries } from '../../cli/admin-api.ts'
 import { doctor } from '../../cli/doctor.ts'
 import type { TestEdge } from '../../cli/test-edge.ts'
@@ -84,6 +84,16 @@ describe('cost estimates for each kind of write', () => {
   }
 })
 
+/** Budgets are reset at midnight UTC. If that is near, this moves the clocks of the edge and of this process past it. */
+async function avoidMidnight(edge: TestEdge): Promise<void> {
+  const untilMidnightMs = DAY_MS - (Date.now() % DAY_MS)
+  if (untilMidnightMs > 70 * 60_000) return
+  await edge.advance(untilMidnightMs)
+  const { now } = Date
+  const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + untilMidnightMs)
+  onTestFinished(() => clock.mockRestore())
+}
+
 /** Performs each nuisance action `times` times per minute, for the given number of minutes. Returns the number of rows written. */
 async function pester(edge: TestEdge, url: string, minutes: number, times: number): Promise<number> {
   const before = (await edge.meters()).rowsWritten
@@ -100,6 +110,7 @@ it('limits the writes from one IP address to 10,000 rows and 100 MB per day, inc
   timeout: 360_000,
 }, async () => {
   await using edge = await startCloudEdge({ vars: ALL, cloud: { ...FAST, evictionsPerSecond: 5 } })
+  await avoidMidnight(edge)
   const url = edge.urlFrom('2001:db8::1')
   const { agreements, 'shared documents': documents, ...withoutClients } = ATTACKS
   await pester(edge, url, 8, 20)
@@ -120,6 +131,7 @@ it('limits the writes from one IP address to 10,000 rows and 100 MB per day, inc
 
 it('writes about one row per minute while a client keeps joining rooms, and still counts peers correctly after hibernation', async () => {
   await using edge = await startCloudEdge({ vars: { BUDGET_SCALE: '0.001' }, cloud: FAST })
+  await avoidMidnight(edge)
   const url = edge.urlFrom('203.0.113.7')
   const peers = async () => {
     await edge.advance(60_000)
