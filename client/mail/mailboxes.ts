@@ -134,13 +134,14 @@ export class Mailboxes {
 
   /**
    * Runs at the start and then daily. It erases expired keys, and sets the access key again at each open mailbox, which keeps this
-   * device in the edge's device list. A failure to set the key is harmless, because the edge lists a device for a month.
+   * device in the edge's device list. A failure is only counted, because the edge lists a device for a month.
    */
   #refresh(): void {
     const { address, accessKey } = this.#mailState
     this.#mailState.eraseExpiredKeys().catch(this.#host.reportFailure('erasing expired keys'))
     for (const { api, isOpen } of this.#mailboxes.values())
-      if (isOpen) api.setAccessKey(address, accessKey).catch(() => {})
+      if (isOpen)
+        api.setAccessKey(address, accessKey).catch(this.#host.reportFailure('refreshing the access key'))
   }
 
   get #current(): Mailbox {

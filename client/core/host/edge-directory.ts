@@ -105,7 +105,7 @@ export function edgeAccess(edges: Edges, pinned?: Edge): EdgeAccess {
     info: () =>
       edge()
         .fetchInfo()
-        .catch(() => undefined),
+        .catch(() => undefined), // `problem` reports the error.
     fetch: async (path, init) => {
       let isAnswered = false
       try {
