@@ -32,6 +32,7 @@ import {
 import type { OutboxFailure } from '../../protocol/mail/outbox.ts'
 import {
   type Alarm,
+  leaseClockMs,
   type MailReceipt,
   type MessageLink,
   nowMs,
@@ -69,7 +70,7 @@ interface LinkCopy {
   readonly message: MailedMessage
   readonly link: MessageLink
   readonly signal: AbortSignal | undefined
-  /** When the message's `ttlMs` ends, in monotonic time. */
+  /** When the message's `ttlMs` ends, according to `leaseClockMs`, because mail also expires while the device sleeps. */
   readonly expiresAtMs: number
 }
 
@@ -160,7 +161,7 @@ export class MessageSender {
     try {
       return await new Promise((resolve, reject) => {
         const flow = this.#flowOf(message)
-        const copy = { message, link, signal, expiresAtMs: nowMs() + (message.ttlMs ?? MAIL_TTL_MS) }
+        const copy = { message, link, signal, expiresAtMs: leaseClockMs() + (message.ttlMs ?? MAIL_TTL_MS) }
         this.#sending.set(id, { message, flow, copy, resolve, reject })
         flow.held.add(id)
         if (!isConnected) return this.peerLeft(message.to)
@@ -362,10 +363,17 @@ export class MessageSender {
 
   async #sendByLink(flow: Flow, id: string, { message, link, expiresAtMs }: LinkCopy): Promise<void> {
     flow.waiting.delete(id)
+    const leftMs = Math.floor(expiresAtMs - leaseClockMs())
+    if (leftMs <= 0) {
+      flow.unread.delete(id)
+      this.#cancel(id)
+      this.#fail(id, new WaypostError(...FAILURES.timeout))
+      return this.#advance(flow)
+    }
     flow.onLink.add(id)
     try {
       flow.tab = link.endpoint()
-      const via = await link.send(Math.max(1, Math.floor(expiresAtMs - nowMs())))
+      const via = await link.send(leftMs)
       flow.onLink.delete(id)
       const isMailed = flow.unread.delete(id) && this.#needsMail(flow)
       cancelStall(flow)
@@ -477,7 +485,7 @@ function takeOverBacklog(flow: Flow): void {
 }
 
 function isUsable(copy: LinkCopy | undefined): copy is LinkCopy {
-  return copy?.link.endpoint() !== undefined && !copy.signal?.aborted && copy.expiresAtMs > nowMs()
+  return copy?.link.endpoint() !== undefined && !copy.signal?.aborted && copy.expiresAtMs > leaseClockMs()
 }
 
 function forgetBefore({ unread }: Flow, id: string): void {

@@ -56,6 +56,29 @@ it.for([
   if (row.expected.length > 0) expect(linked[0]?.timeoutMs).toBe(1_000)
 })
 
+it('does not resend mail over the link if it expired while the device was asleep', async () => {
+  const { sender, send, linked } = openSender()
+  send(1, false)
+  send(2, false, 60_000)
+  for (const n of [1, 2]) sender.mailed(idOf(n))
+  send(3, true)
+  await vi.advanceTimersByTimeAsync(100)
+  vi.setSystemTime(Date.now() + 120_000)
+  sender.onReceipt({ to, id: idOf(1), state: 'read' })
+  expect(linked).toEqual([])
+})
+
+it('does not send a message that expired while it waited for the link', async () => {
+  const { sender, send, linked } = openSender()
+  send(1, false)
+  sender.mailed(idOf(1))
+  send(2, true, 1_000)
+  send(3, true)
+  await vi.advanceTimersByTimeAsync(2_000)
+  sender.onReceipt({ to, id: idOf(1), state: 'read' })
+  expect(linked.map(({ n }) => n)).toEqual([3])
+})
+
 it("the leader forgets another tab's message when that tab cancels it", () => {
   const { sender, posted } = openSender()
   sender.sendForTab(messageOf(1))

@@ -76,14 +76,14 @@ export async function joinWithPassword(room: ProtectedRoom, owner: BroadcastOwne
 const hasJoinedBefore = new WeakSet<BroadcastOwner>()
 
 /**
- * A member sends its proof before any message, so if no proof has arrived and we stayed connected, the member has sent nothing. The
- * exception is a member that still trusts us, from our previous join or from before it timed out. It sends without challenging us first.
+ * Returns true if an unproven member may have sent us messages. That is the case if frames from it have arrived, or if we were
+ * disconnected. It is also the case after we have rejoined: a member that has not challenged us may still trust us from our previous join.
  */
 function mayHaveSent(check: PasswordCheck, isRejoin: boolean): boolean {
-  const { state, theirNonce, wasInterrupted, member, held } = check
+  const { state, theirNonce, wasInterrupted, member, heldBytes } = check
   if (state !== 'challenged') return state !== 'different'
-  if (wasInterrupted || member.joinedWhileOffline) return true
-  return theirNonce === undefined && (isRejoin || held.length > 0)
+  if (heldBytes > 0 || wasInterrupted || member.joinedWhileOffline) return true
+  return isRejoin && theirNonce === undefined
 }
 
 class PasswordFilter implements RoomListener {
