@@ -14,6 +14,7 @@ export type {
   Fields,
   FileFailure,
   Identities,
+  IdentitySecret,
   IncomingFile,
   JoinOptions,
   MailOptions,

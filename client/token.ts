@@ -1,4 +1,4 @@
-// `waypost/token`: creates tokens on an application's own server, in any runtime with WebCrypto.
+// `waypost/token`: creates tokens and identity secrets on an application's own server, in any runtime with WebCrypto.
 
 import {
   type Access,
@@ -7,6 +7,7 @@ import {
   TOKEN_LENGTH_MAX,
   TOKEN_SECRET_LENGTH_MIN,
 } from '../protocol/core/access/access.ts'
+import { IDENTITY_SECRET_PREFIX } from '../protocol/core/identity/secret-format.ts'
 
 export type { Access }
 
@@ -40,16 +41,41 @@ export async function createToken(secret: string, access: Access): Promise<strin
     { ...rest, sub, exp, aud: TOKEN_AUDIENCE, jti: crypto.randomUUID() },
   ]
   const signed = parts.map((part) => base64url(bytesOf(JSON.stringify(part)))).join('.')
-  const key = await crypto.subtle.importKey(
-    'raw',
-    bytesOf(secret),
-    { name: 'HMAC', hash: 'SHA-256' },
-    false,
-    ['sign'],
-  )
-  const token = `${signed}.${base64url(new Uint8Array(await crypto.subtle.sign('HMAC', key, bytesOf(signed))))}`
+  const token = `${signed}.${await hmac(secret, signed)}`
   if (token.length <= TOKEN_LENGTH_MAX) return token
   throw new RangeError(
     `createToken: the token exceeds ${TOKEN_LENGTH_MAX} characters; name rooms by a prefix, as in 'team-*'`,
   )
+}
+
+/**
+ * Returns a user's secret for `connect(edge, { identity: { name, secret } })`. The result is the same on every call, so there is nothing to
+ * store. Send it only to that user, with `Cache-Control: no-store`.
+ *
+ * `serverSecret` is a random value that only your server knows. Whoever has it can derive every user's keys, and changing it changes every
+ * user's identity. So do not use TOKEN_SECRET, which the edge knows and which you may have to rotate. Raise a user's `version`, which
+ * starts at 1, to replace a stolen identity.
+ *
+ * @example
+ * const secret = await createIdentitySecret(env.IDENTITY_SECRET, { userId: user.id })
+ */
+export async function createIdentitySecret(
+  serverSecret: string,
+  { userId, version = 1 }: { readonly userId: string; readonly version?: number | undefined },
+): Promise<string> {
+  if (typeof serverSecret !== 'string' || serverSecret.length < TOKEN_SECRET_LENGTH_MIN)
+    throw new TypeError(
+      `createIdentitySecret: the server's secret must have at least ${TOKEN_SECRET_LENGTH_MIN} characters`,
+    )
+  if (typeof userId !== 'string' || userId === '')
+    throw new TypeError('createIdentitySecret: userId must be a string that is not empty')
+  if (!Number.isSafeInteger(version) || version < 1)
+    throw new TypeError('createIdentitySecret: version must be a positive integer')
+  return IDENTITY_SECRET_PREFIX + (await hmac(serverSecret, `waypost/1 identity secret ${version} ${userId}`))
+}
+
+async function hmac(secret: string, text: string): Promise<string> {
+  const algorithm = { name: 'HMAC', hash: 'SHA-256' }
+  const key = await crypto.subtle.importKey('raw', bytesOf(secret), algorithm, false, ['sign'])
+  return base64url(new Uint8Array(await crypto.subtle.sign('HMAC', key, bytesOf(text))))
 }

@@ -40,9 +40,16 @@ export interface ConnectOptions extends CallOptions {
   readonly network?: string
   /**
    * Names a persistent identity, which keeps its id across reloads and is shared by all tabs on this device. By default, each client gets a
-   * new id.
+   * new id. In an application with logins, use the user's id as the name, so that the next user of the browser gets another identity.
+   *
+   * With `secret`, the identity is the same on all of the user's devices. `passphrase` locks the copy on this device.
+   *
+   * @example
+   * connect('/edge', { token, identity: { name: user.id, secret: () => fetch('/api/identity-secret') } })
    */
-  readonly identity?: string | { readonly name: string; readonly passphrase: string }
+  readonly identity?:
+    | string
+    | { readonly name: string; readonly passphrase?: string; readonly secret?: IdentitySecret }
   /**
    * Returns a token from your server, which a closed edge requires. The client calls this function for each new socket, and when a token
    * has expired. `room` is undefined for mail, documents, the DHT and TURN credentials.
@@ -128,6 +135,13 @@ export interface Status {
   /** Diagnostic details to include in a bug report. Their format may change between versions. */
   readonly report: object
 }
+
+/**
+ * Returns the secret from which an identity is derived: the result of `createIdentitySecret` (or the `Response` that contains it),
+ * `passkeySecret` or `recoveryPhraseSecret`, or 32 secret random bytes. It is called only if this device does not have the identity yet.
+ * If it fails, `connect()` rejects and nothing is stored.
+ */
+export type IdentitySecret = () => string | Uint8Array | Response | Promise<string | Uint8Array | Response>
 
 export interface PersistentIdentity {
   readonly name: string

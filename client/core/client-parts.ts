@@ -33,13 +33,14 @@ export async function openParts(
   urls: readonly URL[],
   choice: IdentityChoice | undefined,
   options: ClientOptions,
+  signal?: AbortSignal,
 ): Promise<ClientParts> {
   const isPersistent = choice !== undefined
   const suite = await openSuite()
   const isNode = (globalThis as { process?: { getBuiltinModule?: unknown } }).process?.getBuiltinModule
   const nodeSockets = isNode ? await import('./edge/node-web-socket.ts') : undefined
   const opened = isPersistent
-    ? await (await import('./identity/identity-manager.ts')).openPersistentIdentity(choice)
+    ? await (await import('./identity/identity-manager.ts')).openPersistentIdentity(choice, signal)
     : await newIdentity(suite)
   const client = { ...options, ...opened, suite, isPersistent, failures: new Failures() }
   return { ...client, edges: new Edges(urls, { ...client, nodeSockets }) }

@@ -72,7 +72,7 @@ export class PageClient {
   ): Promise<this> {
     this.id = await this.page.evaluate(
       async ([edge, name, options, presence]) => {
-        const waypost = await sdk.connect(edge, options)
+        const waypost = await sdk.connect(edge, options as ConnectOptions)
         const room = await waypost.join(name, { presence: JSON.parse(presence) as Fields })
         const received: Received[] = []
         const events: string[] = []

@@ -6,7 +6,7 @@ import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { MemberAccess } from '../../../protocol/core/room/client/roster.ts'
 import type { FailureReason } from '../../../protocol/core/webrtc/negotiation/machine.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
-import type { ByteStream, Contact, RoomState, Via } from '../api.ts'
+import type { ByteStream, Contact, IdentitySecret, RoomState, Via } from '../api.ts'
 import type { FailureCounts } from './failures.ts'
 
 export type { DeclineReason, FailureReason, PeerId }
@@ -30,7 +30,12 @@ export type LinkVia = Exclude<Via, 'mailbox'>
 /** Selects a persistent identity by its name, optionally with its passphrase. Only Node supports `directory`. */
 export type IdentityChoice =
   | string
-  | { readonly name: string; readonly passphrase?: string; readonly directory?: string }
+  | {
+      readonly name: string
+      readonly passphrase?: string
+      readonly secret?: IdentitySecret
+      readonly directory?: string
+    }
 
 /** A stream to a peer. Its label tells the receiver what it is for. */
 export interface WaypostStream extends ByteStream {

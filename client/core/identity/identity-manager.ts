@@ -2,7 +2,7 @@
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
-import { isNetworkName } from '../../../protocol/core/base/names.ts'
+import { orAborted } from '../../../protocol/core/base/promises.ts'
 import { FEATURE_KEY_LABEL } from '../../../protocol/core/crypto/contexts.ts'
 import type { Subtle, SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { identityFromRoot } from '../../../protocol/core/identity/keys.ts'
@@ -25,6 +25,7 @@ import { checkOptions } from '../base/options.ts'
 import type { IdentityChoice } from '../base/types.ts'
 import { type Database, type Device, encryptedStorage, type StoredIdentity } from './encrypted-storage.ts'
 import { type OpenIdentity, openSuite, withSession } from './identity.ts'
+import { rootFromSecret } from './identity-secret.ts'
 import { browserDevice } from './indexeddb.ts'
 import { PassStore } from './pass-store.ts'
 import { nodeDevice } from './sqlite.ts'
@@ -35,8 +36,11 @@ function checkChosen(what: string, choice: IdentityChoice): Exclude<IdentityChoi
     return { name: choice }
   }
   if (typeof choice !== 'object' || choice === null)
-    throw new TypeError(`${what} must be a name, or { name, passphrase?, directory? }`)
-  checkOptions(what, choice, ['name', 'passphrase', 'directory'])
+    throw new TypeError(`${what} must be a name, or { name, secret?, passphrase? }`)
+  checkOptions(what, choice, ['name', 'secret', 'passphrase', 'directory'])
+  // A `secret` that is undefined by mistake would silently give each device its own identity.
+  if ('secret' in choice && typeof choice.secret !== 'function')
+    throw new TypeError(`${what}: secret must be a function, which is called once per device`)
   checkName(`${what}: name`, choice.name)
   if (choice.passphrase !== undefined) checkPassphrase(`${what}: passphrase`, choice.passphrase)
   checkDirectory(what, choice.directory)
@@ -45,8 +49,8 @@ function checkChosen(what: string, choice: IdentityChoice): Exclude<IdentityChoi
 
 function checkName(what: string, name: string): void {
   if (typeof name !== 'string') throw new TypeError(`${what} must be a string`)
-  // Identity names use the same characters as network names, which are safe in file names.
-  if (name.length > IDENTITY_NAME_LENGTH_MAX || !isNetworkName(name))
+  // Any printable ASCII character is allowed, because names are often user ids such as 'auth0|17' or email addresses.
+  if (name.length > IDENTITY_NAME_LENGTH_MAX || !/^[!-~]+$/.test(name))
     throw new RangeError(`${what} is not well formed: ${JSON.stringify(name)}`)
 }
 
@@ -76,14 +80,27 @@ function takeOption<Name extends string>(
 }
 
 /** Opens an identity for connect(). Creates it if this name is new. */
-export async function openPersistentIdentity(chosen: IdentityChoice): Promise<OpenIdentity> {
-  const { name, passphrase, directory } = checkChosen('connect: identity', chosen)
+export async function openPersistentIdentity(
+  chosen: IdentityChoice,
+  signal = new AbortController().signal,
+): Promise<OpenIdentity> {
+  const { name, passphrase, secret, directory } = checkChosen('connect: identity', chosen)
   const { device, cryptography } = await deviceFor(directory)
   const { suite } = cryptography
   const database = await device.open(name)
   try {
-    if ((await database.identity()) === undefined)
-      await add(device, database, cryptography, name, newSecrets(suite.random), passphrase)
+    if ((await database.identity()) === undefined) {
+      // Tabs that start at the same time take turns, so that only the first one calls `secret()`, which may prompt the user.
+      const unlock = secret && (await database.lock('secret', { signal }))
+      try {
+        if ((await database.identity()) === undefined) {
+          const root = secret && (await orAborted(rootFromSecret(suite.hash, secret), signal))
+          await add(device, database, cryptography, name, newSecrets(suite.random, root), passphrase)
+        }
+      } finally {
+        unlock?.()
+      }
+    }
     const stored = await database.identity()
     const secrets = await secretsOf(device, cryptography, name, stored, passphrase)
     const identity = {
@@ -95,7 +112,9 @@ export async function openPersistentIdentity(chosen: IdentityChoice): Promise<Op
     return { identity, storage, passes: new PassStore(storage), release: storage.close }
   } catch (problem) {
     database.close()
-    throw problem
+    throw signal.aborted
+      ? new WaypostError('aborted', 'connect was aborted', { cause: signal.reason })
+      : problem
   }
 }
 

@@ -30,6 +30,7 @@ export const HINTS = {
   'identity-taken': 'Choose another name, or forget the old identity first.',
   'identity-locked': 'Pass the passphrase: `identity: { name, passphrase }`.',
   'identity-damaged': 'Restore a backup with `identities.import`.',
+  'secret-failed': 'Check `identity.secret`.',
   'wrong-passphrase': 'Ask the user for the passphrase again.',
   'backup-damaged': 'Copy the whole backup, and import it with the same version of the package.',
 } as const

@@ -29,6 +29,8 @@ export const PROOF_OF_WORK_LABEL = /* @__PURE__ */ utf8('waypost/1 proof of work
 export const ROOM_PASSWORD_LABEL = /* @__PURE__ */ utf8('waypost/1 room password')
 /** Derives the signing key of a persistent identity from its root seed. */
 export const IDENTITY_LABEL = /* @__PURE__ */ utf8('waypost/1 identity')
+/** The salt that turns an application's secret into a root seed. */
+export const IDENTITY_SECRET_LABEL = /* @__PURE__ */ utf8('waypost/1 identity secret')
 /** Derives the key behind `FeatureHost.secret`. */
 export const FEATURE_KEY_LABEL = /* @__PURE__ */ utf8('waypost/1 feature key')
 export const IDENTITY_BACKUP_LABEL = /* @__PURE__ */ utf8('waypost/1 identity backup')

@@ -1,0 +1,47 @@
+// Calls the application's `secret()`, checks its answer, and derives an identity's root seed from it.
+
+import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { IDENTITY_SECRET_LABEL } from '../../../protocol/core/crypto/contexts.ts'
+import type { Hash } from '../../../protocol/core/crypto/suite.ts'
+import {
+  IDENTITY_SECRET_BYTES,
+  IDENTITY_SECRET_PREFIX,
+} from '../../../protocol/core/identity/secret-format.ts'
+import type { IdentitySecret } from '../api.ts'
+
+/** There is no timeout, because `secret()` may be waiting for the user. Errors never quote the answer, which may be a real secret. */
+export async function rootFromSecret(hash: Hash, source: IdentitySecret): Promise<Uint8Array> {
+  const answer = await answerOf(source)
+  const text = typeof answer === 'string' ? answer.trim() : ''
+  const isPrefixed = text.startsWith(IDENTITY_SECRET_PREFIX)
+  const bytes = isPrefixed ? fromBase64url(text.slice(IDENTITY_SECRET_PREFIX.length)) : answer
+  if (bytes instanceof Uint8Array && bytes.length === IDENTITY_SECRET_BYTES)
+    return hash.extract(IDENTITY_SECRET_LABEL, bytes)
+  const found =
+    answer instanceof Uint8Array
+      ? `${answer.length} bytes`
+      : typeof answer === 'string'
+        ? `a text of ${text.length} characters`
+        : `a value of type ${typeof answer}`
+  throw new WaypostError('secret-failed', `secret() returned ${found}, which is not an identity secret`, {
+    hint: `Return the result of \`createIdentitySecret\`, \`passkeySecret\` or \`recoveryPhraseSecret\`, or ${IDENTITY_SECRET_BYTES} secret random bytes.`,
+  })
+}
+
+async function answerOf(source: IdentitySecret): Promise<unknown> {
+  try {
+    const answer = await source()
+    if (!(answer instanceof Response)) return answer
+    if (answer.ok) return await answer.text()
+    void answer.body?.cancel().catch(() => {}) // Frees the connection. Only the status is reported.
+    if (answer.status !== 401 && answer.status !== 403) throw new Error(`status ${answer.status}`)
+    throw new WaypostError('not-allowed', `secret() was refused with status ${answer.status}`, {
+      hint: 'Sign in again.',
+    })
+  } catch (cause) {
+    if (cause instanceof WaypostError) throw cause
+    const why = (cause as Error | undefined)?.message ?? cause
+    throw new WaypostError('secret-failed', `secret() failed: ${why}`, { cause })
+  }
+}
