@@ -1,7 +1,7 @@
 // The public types of `waypost/agreement`.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { CallOptions, Closable, On, PeerId } from '../core/index.ts'
+import type { CallOptions, Handle, HandleEvents, PeerId } from '../core/index.ts'
 
 export interface AgreementOptions<Value = unknown> extends CallOptions {
   /**
@@ -21,13 +21,13 @@ export interface AgreementOptions<Value = unknown> extends CallOptions {
   approve?(proposal: OpenProposal<Value | readonly PeerId[]>): boolean | Promise<boolean>
 }
 
-export interface Agreement<Value = unknown> extends Closable {
+/**
+ * While too few members are reachable for a quorum, the agreement is halted, and `error` has the code `too-few-peers`. Existing decisions
+ * stay readable.
+ */
+export interface Agreement<Value = unknown> extends Handle<AgreementEvents<Value>> {
   /** The hash of the founding record. Pass it to `verifyDecision` to check a proof. */
   readonly id: string
-  /**
-   * The state is `halted` while too few members are reachable for a quorum. Existing decisions stay readable.
-   */
-  readonly state: 'ready' | 'halted' | 'closed'
   /** The peers that vote. */
   readonly members: readonly PeerId[]
   /**
@@ -43,14 +43,11 @@ export interface Agreement<Value = unknown> extends Closable {
   updateMembers(members: readonly PeerId[], options?: CallOptions): Promise<Decision<readonly PeerId[]>>
   /** Returns the newest decision for a key. */
   get(key: string): Decision<Value> | undefined
-  readonly on: On<AgreementEvents<Value>>
 }
 
-export interface AgreementEvents<Value = unknown> {
+export interface AgreementEvents<Value = unknown> extends HandleEvents {
   /** Emitted for every decision, including changes to `members`. */
   decision(decision: Decision<Value | readonly PeerId[]>): void
-  /** If the agreement closed without a call to `close()`, `error` gives the reason. */
-  state(state: Agreement['state'], error?: WaypostError): void
   /**
    * The edge has misbehaved, or its storage for this agreement is full. If the edge signed two conflicting offers,
    * `evidence` holds both.

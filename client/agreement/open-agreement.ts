@@ -60,7 +60,8 @@ export class OpenAgreement {
   /** Undefined until we have the founding record. */
   #parts: { readonly member: Member; readonly proposals: Proposals } | undefined
   #frames: Promise<unknown> = Promise.resolve()
-  #state: Agreement['state'] = 'halted'
+  #state: Agreement['state'] = 'connecting'
+  #error: WaypostError | undefined
   #isConnected = false
   #isFull = false
   #closing: Promise<void> | undefined
@@ -107,7 +108,9 @@ export class OpenAgreement {
     const hasQuorum =
       present.filter((peer) => epoch.has(peer)).length >= epoch.quorum &&
       present.filter((peer) => member.signers.has(peer)).length >= epoch.signaturesFor('commit')
-    this.#setState(hasQuorum && (this.#isConnected || !epoch.isLarge) ? 'ready' : 'halted')
+    const isHalted = !hasQuorum || (epoch.isLarge && !this.#isConnected)
+    const error = isHalted ? (this.#error ?? haltedError()) : undefined
+    this.#setState(this.#isConnected ? 'connected' : 'reconnecting', error)
   }
 
   close(error?: WaypostError): Promise<void> {
@@ -123,7 +126,8 @@ export class OpenAgreement {
   }
 
   #setState(state: Agreement['state'], error?: WaypostError): void {
-    if (state === this.#state) return
+    if (state === this.#state && error === this.#error) return
+    this.#error = error
     this.#state = state
     this.#listeners.emit('state', state, error)
   }
@@ -271,6 +275,9 @@ export class OpenAgreement {
       get state() {
         return open.#state
       },
+      get error() {
+        return open.#error
+      },
       get members() {
         return ledger.epoch.members.filter((peer) => !ledger.isOfNetwork || peer !== ledger.edge)
       },
@@ -288,6 +295,12 @@ export class OpenAgreement {
       [Symbol.asyncDispose]: close,
     }
   }
+}
+
+function haltedError(): WaypostError {
+  return new WaypostError('too-few-peers', 'too few members are reachable to decide anything', {
+    hint: 'Voting resumes when more than two thirds of the members are back.',
+  })
 }
 
 function fullError(): WaypostError {

@@ -30,6 +30,25 @@ export interface Closable extends AsyncDisposable {
 /** Adds a listener for the named event. Returns a function that removes the listener. */
 export type On<Events> = <Name extends keyof Events>(event: Name, listener: Events[Name]) => () => void
 
+/**
+ * The state of a handle's connection to the edge. `connecting` lasts until the first connection; only a document can be open that early.
+ * While `reconnecting`, peers with a direct link stay connected. `closed` is final.
+ */
+export type HandleState = 'connecting' | 'connected' | 'reconnecting' | 'closed'
+
+export interface HandleEvents {
+  /** `state` or `error` changed. `closed` is the last event of every handle, whoever closed it. */
+  state(state: HandleState, error?: WaypostError): void
+}
+
+/** What `join`, `openDocument`, `openTopic` and the other `open…` functions return. */
+export interface Handle<Events extends HandleEvents = HandleEvents> extends Closable {
+  readonly state: HandleState
+  /** Why the handle has closed or does not fully work. Undefined if all is well, or if you closed the handle or the client yourself. */
+  readonly error: WaypostError | undefined
+  readonly on: On<Events>
+}
+
 // ---- the client --------------------------------------------------------------------------------------------------
 
 export interface ConnectOptions extends CallOptions {
@@ -73,6 +92,8 @@ export interface ConnectOptions extends CallOptions {
 export interface Waypost extends Closable {
   /** This client's id, which other peers use to address it. */
   readonly id: PeerId
+  /** Distinguishes this client from the identity's other tabs and devices. Other peers see it as `peer.connectionId`. */
+  readonly connectionId: string
   /**
    * Joins a room, creating it if necessary. Resolves once the list of peers is known. Joining the same room again returns the same object.
    *
@@ -186,9 +207,8 @@ export interface JoinOptions<Presence> extends CallOptions {
   readonly password?: string | undefined
 }
 
-export interface Room<Presence extends object = Fields> extends Closable {
+export interface Room<Presence extends object = Fields> extends Handle<RoomEvents<Presence>> {
   readonly name: string
-  readonly state: RoomState
   /** All other peers in the room. Each change produces a new array. */
   readonly peers: readonly Peer<Presence>[]
   /** Our presence, which all other peers see. Each field is optional, because a peer may not have set it yet. */
@@ -219,13 +239,9 @@ export interface Room<Presence extends object = Fields> extends Closable {
    * const stopSharing = room.addMedia(await navigator.mediaDevices.getUserMedia({ audio: true, video: true }))
    */
   addMedia(stream: MediaStream, options?: { readonly to?: To }): () => void
-  readonly on: On<RoomEvents<Presence>>
 }
 
-/** `reconnecting` means that the edge is unreachable. Peers with a direct link stay connected. */
-export type RoomState = 'joined' | 'reconnecting' | 'closed'
-
-export interface RoomEvents<Presence extends object> {
+export interface RoomEvents<Presence extends object> extends HandleEvents {
   /** A peer joined after us. This event does not fire again when a peer merely reconnects. */
   join(peer: Peer<Presence>): void
   /** A peer left the room, lost its access, or did not come back within the grace period of 30 seconds. */
@@ -242,8 +258,6 @@ export interface RoomEvents<Presence extends object> {
   missed(peer: Peer<Presence> | undefined): void
   /** A peer shares a media stream. `ended` resolves when the peer stops sharing it or leaves. */
   media(stream: MediaStream, info: { readonly from: Peer<Presence>; readonly ended: Promise<void> }): void
-  /** The room's state changed. If the room closed although we did not leave it, `error` gives the reason. */
-  state(state: RoomState, error?: WaypostError): void
 }
 
 /** A peer that can receive messages. The peer has proved that it owns the key behind its id. */
@@ -255,7 +269,19 @@ export interface Contact {
    */
   readonly userId?: string | undefined
   /** Set by your server, in the same way as `userId`. */
-  readonly claims?: Readonly<Fields> | undefined
+  readonly claims?: Readonly<Claims> | undefined
+}
+
+/**
+ * The claims that your server puts into tokens. Declare your own fields to type `peer.claims` everywhere.
+ *
+ * @example
+ * declare module 'waypost' {
+ *   interface Claims { role: 'teacher' | 'student' }
+ * }
+ */
+export interface Claims {
+  [name: string]: unknown
 }
 
 /** `reconnecting` means that the peer is currently unreachable, both through the edge and directly. Messages to it are queued. */

@@ -113,6 +113,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     const close = () => this.#close()
     this.api = {
       id: parts.identity.id,
+      connectionId: parts.identity.connectionId,
       join: (name, options) => this.#join(name, options),
       channel: (name, options?: ChannelOptions<never>) => this.channels.open(name, options),
       block: (peer, isBlocked = true) => block(this, peer, isBlocked),

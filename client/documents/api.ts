@@ -2,8 +2,7 @@
 
 import type { Awareness } from 'y-protocols/awareness'
 import type { Doc } from 'yjs'
-import type { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { CallOptions, Closable, On } from '../core/index.ts'
+import type { CallOptions, Handle, HandleEvents, On } from '../core/index.ts'
 
 /**
  * `timeoutMs` (default: 30 seconds) and `signal` apply to opening the document. The call waits for the edge only when this device opens
@@ -26,10 +25,11 @@ export interface DocumentOptions extends CallOptions {
    * The version of your data model, from 0 to 65535. Once the document contains an edit that was made with a higher version, this
    * client can no longer write to it. Default: 0.
    */
-  readonly schema?: number
+  readonly version?: number
 }
 
-export interface SharedDocument extends Closable {
+/** `error` says why the document cannot sync or save. docs/guides/documents.md explains how to handle each code. */
+export interface SharedDocument extends Handle<DocumentEvents> {
   readonly doc: Doc
   /** The Yjs awareness instance, which editor bindings use for cursors, names and colours. */
   readonly awareness: Awareness
@@ -41,27 +41,14 @@ export interface SharedDocument extends Closable {
   readonly synced: boolean
   /** The most durable place that all edits in `doc` have reached. `device` requires a persistent identity. */
   readonly saved: 'memory' | 'device' | 'edge'
-  readonly problem: DocumentProblem | undefined
-  /** The error from the edge or from your `token()` that caused the problem `refused`, if there was one. */
-  readonly error: WaypostError | undefined
   readonly members: DocumentMembers
-  /** `status` fires when `role`, `synced`, `saved` or `problem` changes. */
-  readonly on: On<{ status(document: SharedDocument): void; members(members: Member[]): void }>
 }
 
-/** Why a document cannot sync or save. docs/guides/documents.md explains how to handle each problem. */
-export type DocumentProblem =
-  | 'over-quota'
-  | 'quota'
-  | 'newer-schema'
-  | 'removed'
-  | 'storage-failed'
-  | 'read-only'
-  | 'refused'
-  | 'unverified'
-  | 'damaged'
-  | 'internal'
-  | 'checkpoint-mismatch'
+export interface DocumentEvents extends HandleEvents {
+  /** `role`, `synced`, `saved` or `error` changed. */
+  status(document: SharedDocument): void
+  members(members: Member[]): void
+}
 
 export type Role = 'read' | 'write' | 'admin'
 

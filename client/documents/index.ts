@@ -23,9 +23,9 @@ import type { Replica } from './replica.ts'
 import { limitsOf } from './synced-document.ts'
 
 export type {
+  DocumentEvents,
   DocumentMembers,
   DocumentOptions,
-  DocumentProblem,
   FieldsOptions,
   ListedDocument,
   Member,
@@ -45,8 +45,7 @@ const LIST_WAIT_MS = 3_000
  * Opens a document, and resolves with the content stored on this device. The call waits for the edge only when you open a document by
  * its URL for the first time.
  *
- * The document reconnects automatically. If the edge or your `token()` refuses the user, `problem` becomes
- * `refused` and `error` says why.
+ * The document reconnects automatically. If the edge or your `token()` refuses the user, `error` says why.
  *
  * @throws {WaypostError} `timeout` after `timeoutMs`, or `not-allowed` if the URL does not grant access to
  * this identity.
@@ -155,11 +154,11 @@ function syncLater(documents: OpenDocuments, delayMs = FIRST_SYNC_MS): void {
 }
 
 function checkArguments(nameOrUrl: string, options: DocumentOptions) {
-  checkOptions('openDocument', options, ['password', 'doc', 'initial', 'schema', 'timeoutMs', 'signal'])
+  checkOptions('openDocument', options, ['password', 'doc', 'initial', 'version', 'timeoutMs', 'signal'])
   if (typeof nameOrUrl !== 'string' || nameOrUrl === '')
     throw new TypeError('openDocument: expected a name or a URL, as a non-empty string')
   const url = parseUrl(nameOrUrl)
-  const { password, doc = new Y.Doc(), initial, schema = 0 } = options
+  const { password, doc = new Y.Doc(), initial, version: schema = 0 } = options
   // Reject `password: undefined`, which would silently open a private document instead of the shared one.
   if ('password' in options && (typeof password !== 'string' || password === '' || url !== undefined))
     throw new TypeError(
@@ -170,7 +169,7 @@ function checkArguments(nameOrUrl: string, options: DocumentOptions) {
   if (initial !== undefined && typeof initial !== 'function')
     throw new TypeError('openDocument: initial must be a function')
   if (!Number.isInteger(schema) || schema < 0 || schema > 0xffff)
-    throw new RangeError('openDocument: schema must be a whole number from 0 to 65535')
+    throw new RangeError('openDocument: version must be a whole number from 0 to 65535')
   return { url, password, doc, initial, schema }
 }
 

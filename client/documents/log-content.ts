@@ -22,9 +22,9 @@ import {
   type RequestResult,
 } from '../../protocol/documents/frames.ts'
 import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../protocol/documents/limits.ts'
-import type { DocumentProblem } from './api.ts'
 import type { DeviceLog, LogRow } from './device-log.ts'
 import type { Membership } from './membership.ts'
+import type { DocumentProblem } from './problems.ts'
 import { Coverage, mergeLog } from './updates.ts'
 
 /**

@@ -21,10 +21,10 @@ import {
 import { DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
 import type { Alarm, Time } from '../core/index.ts'
 import type { Adoption } from './adoption.ts'
-import type { DocumentProblem } from './api.ts'
 import type { DeviceLog } from './device-log.ts'
 import { LogConnection, LogContent, SyncFailure } from './log-content.ts'
 import type { Membership } from './membership.ts'
+import type { DocumentProblem } from './problems.ts'
 
 /** The delay before the first edit after a pause is appended. */
 const APPEND_DELAY_MS = 300
@@ -91,7 +91,7 @@ export interface RosterTask extends Pick<PromiseWithResolvers<void>, 'resolve' |
 
 const RESTART_MS = 1_000
 const PROBLEMS: Partial<Record<RequestResult, DocumentProblem>> = {
-  'over-quota': 'over-quota',
+  'over-quota': 'too-large',
   quota: 'quota',
   'not-allowed': 'read-only',
 }
@@ -134,7 +134,7 @@ export class LogSync {
 
   get problem(): DocumentProblem | undefined {
     if (this.#readProblem !== undefined) return this.#readProblem
-    if (this.#hasNewerSchema) return 'newer-schema'
+    if (this.#hasNewerSchema) return 'version-mismatch'
     const { device, membership } = this.#options
     const problem = membership.isWriter ? this.#writeProblem : 'read-only'
     if (device.pending.size > 0 && problem !== undefined) return problem
@@ -318,7 +318,9 @@ export class LogSync {
       const result = await connection.append(entry)
       if (result === 'stale') return
       if (result !== 'ok')
-        throw this.#rosterFailure(result === 'over-quota' || result === 'quota' ? result : 'refused')
+        throw this.#rosterFailure(
+          result === 'over-quota' ? 'too-large' : result === 'quota' ? result : 'refused',
+        )
     }
   }
 
@@ -421,7 +423,7 @@ export class LogSync {
 function problemOf(error: unknown): DocumentProblem | undefined {
   if (error instanceof SyncFailure) return error.problem
   if (!(error instanceof WireError)) return 'internal'
-  return error.problem === 'unknown-type' ? 'newer-schema' : 'unverified'
+  return error.problem === 'unknown-type' ? 'version-mismatch' : 'unverified'
 }
 
 function refusalOf(result: RequestResult): WaypostError {

@@ -203,7 +203,7 @@ export class OpenDocuments {
 async function join(document: SyncedDocument, limits?: CallOptions): Promise<void> {
   const isRefused = () => ['removed', 'refused', 'unverified'].includes(document.problem ?? '')
   await document.until('openDocument', () => document.synced || isRefused(), limits)
-  if (document.error !== undefined) throw document.error
+  if (document.problem === 'refused' || document.problem === 'quota') throw document.error
   if (document.role === undefined)
     throw new WaypostError(
       'not-allowed',

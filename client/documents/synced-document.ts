@@ -17,15 +17,14 @@ import {
   wallClockMs,
   within,
 } from '../core/index.ts'
-import type { DocumentMembers, Member, Role, SharedDocument } from './api.ts'
+import type { DocumentEvents, DocumentMembers, Member, Role, SharedDocument } from './api.ts'
 import { formatUrl, parseUrl } from './document-access.ts'
 import type { RosterTask } from './log-sync.ts'
+import { type DocumentProblem, problemError } from './problems.ts'
 import type { Replica } from './replica.ts'
 
 /** How long `close()` waits for the edge to store the last edits. */
 const CLOSE_FLUSH_MS = 1_000
-
-type Events = { status(document: SharedDocument): void; members(members: Member[]): void }
 
 export class SyncedDocument implements SharedDocument {
   readonly doc: Doc
@@ -39,10 +38,11 @@ export class SyncedDocument implements SharedDocument {
   readonly #host: FeatureHost
   readonly #id: Uint8Array
   readonly #replica: Replica
-  readonly #listeners = new Listeners<Events>('document', ['status', 'members'])
+  readonly #listeners = new Listeners<DocumentEvents>('document', ['status', 'members', 'state'])
   readonly #closed: () => void
   #reported: { status: string; version: number }
   #closing: Promise<void> | undefined
+  #error: WaypostError | undefined
   /** True if the Y.Doc was edited after `close()`. Such edits are not saved. */
   #hasLateEdit = false
 
@@ -73,13 +73,21 @@ export class SyncedDocument implements SharedDocument {
     return this.#host.isPersistent && device.isStored ? 'device' : 'memory'
   }
 
-  get problem(): SharedDocument['problem'] {
+  get problem(): DocumentProblem | undefined {
     if (this.#replica.isDamaged) return 'damaged'
     return this.#replica.device.hasFailed ? 'storage-failed' : this.#replica.log.problem
   }
 
   get error(): WaypostError | undefined {
-    return this.#replica.log.refusal?.error
+    const { problem } = this
+    const refusal = this.#replica.log.refusal?.error
+    if (problem === undefined || problem === 'refused' || problem === refusal?.code) return refusal
+    if (this.#error?.code !== problem) this.#error = problemError(problem)
+    return this.#error
+  }
+
+  get state(): SharedDocument['state'] {
+    return this.#closing ? 'closed' : this.synced ? 'connected' : 'connecting'
   }
 
   readonly on: SharedDocument['on'] = (event, listener) => this.#listeners.add(event, listener)

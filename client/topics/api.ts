@@ -1,8 +1,14 @@
 // The types of `waypost/topics`.
 
-import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { GossipSettings } from '../../protocol/topics/gossip/limits.ts'
-import type { CallOptions, ChannelOptions, Closable, Contact, On, SendOptions } from '../core/index.ts'
+import type {
+  CallOptions,
+  ChannelOptions,
+  Contact,
+  Handle,
+  HandleEvents,
+  SendOptions,
+} from '../core/index.ts'
 
 /**
  * `timeoutMs` and `signal` apply to opening the topic. Messages that fail the `schema` are neither delivered
@@ -21,10 +27,9 @@ export interface TopicOptions<Message> extends ChannelOptions<Message>, CallOpti
   readonly gossip?: Partial<GossipSettings>
 }
 
-export interface Topic<Message = unknown> extends Closable {
+/** While the state is `reconnecting`, messages still travel over direct links between subscribers. */
+export interface Topic<Message = unknown> extends Handle<TopicEvents<Message>> {
   readonly name: string
-  /** While the state is 'reconnecting', messages still travel over direct links between subscribers. */
-  readonly state: 'joined' | 'reconnecting' | 'closed'
   /** The number of subscribers, including this client. In topics with more than ten subscribers, it is an estimate. */
   readonly size: number
   /**
@@ -37,10 +42,9 @@ export interface Topic<Message = unknown> extends Closable {
    * await news.send('The doors open at eight.')
    */
   send(message: Message, options?: SendOptions): Promise<void>
-  readonly on: On<TopicEvents<Message>>
 }
 
-export interface TopicEvents<Message> {
+export interface TopicEvents<Message> extends HandleEvents {
   /** Each message is delivered once. A message that was recovered from a neighbour may arrive out of order. */
   message(message: Message, info: TopicMessageInfo): void
   /**
@@ -51,8 +55,6 @@ export interface TopicEvents<Message> {
    */
   missed(): void
   size(size: number): void
-  /** `error` says why the edge closed the topic. */
-  state(state: Topic['state'], error?: WaypostError): void
 }
 
 export interface TopicMessageInfo {

@@ -126,6 +126,7 @@ class TopicHandle {
     }
     this.api = {
       name: shared.name,
+      error: undefined,
       get state() {
         return state()
       },
@@ -164,6 +165,7 @@ class TopicHandle {
   end(error?: WaypostError): void {
     if (this.#isClosed) return
     this.#isClosed = true
+    Object.assign(this.api, { error })
     this.listeners.emit('state', 'closed', error)
   }
 
@@ -291,7 +293,7 @@ export class Subscription {
       if (frame.kind !== 'size') continue
       const hasChanged = frame.size !== this.size
       this.size = frame.size
-      this.#setState('joined')
+      this.#setState('connected')
       this.#opening.resolve()
       if (hasChanged) for (const { listeners } of this.#handles) listeners.emit('size', frame.size)
     }
@@ -342,7 +344,7 @@ export class Subscription {
     this.#runner.dispatch({ kind: 'checked', check, ...checked })
   }
 
-  #setState(state: 'joined' | 'reconnecting'): void {
+  #setState(state: 'connected' | 'reconnecting'): void {
     if (this.state === state || this.state === 'closed') return
     this.state = state
     for (const { listeners } of this.#handles) listeners.emit('state', state)

@@ -1,7 +1,7 @@
 // The Try it page: a small chat that shows how each peer is connected. It uses only the public API, as any application would. The markup is
 // in index.html. Other applications can join the same room, so names and messages from peers are treated as untrusted.
 
-import { connect, type Peer, type Room, type RoomState, type Status } from '../../client/index.ts'
+import { connect, type HandleState, type Peer, type Room, type Status } from '../../client/index.ts'
 import { announce, find, make, onSubmit, setChildren, setPill, setText, type Tone } from '../dom.ts'
 import { checkHealth } from '../edge/health.ts'
 import { clock, count, latency } from '../format.ts'
@@ -15,8 +15,13 @@ const REFRESH_MS = 1_000
 const PEERS_SHOWN_MAX = 50
 const LINES_MAX = 200
 
-const STATES: Readonly<Record<RoomState, readonly [Tone, string, string]>> = {
-  joined: ['good', 'Joined', 'Tabs and devices in this room connect directly, with end-to-end encryption.'],
+const STATES: Readonly<Record<HandleState, readonly [Tone, string, string]>> = {
+  connecting: ['relay', 'Joining…', 'Waiting for the edge.'],
+  connected: [
+    'good',
+    'Joined',
+    'Tabs and devices in this room connect directly, with end-to-end encryption.',
+  ],
   reconnecting: ['relay', 'Reconnecting…', 'The edge is unreachable. Direct connections stay open.'],
   closed: ['bad', 'Disconnected', 'The room was closed.'],
 }

@@ -32,7 +32,7 @@ for (const button of document.querySelectorAll('button'))
   button.onclick = () => editor.chain().focus()[button.name]({ level: 2 }).run()
 
 function showStatus() {
-  const problem = notes.problem ? `. Syncing has a problem (${notes.problem}).` : ''
+  const problem = notes.error ? `. Syncing has a problem (${notes.error.code}).` : ''
   document.querySelector('output').value = SAVED[notes.saved] + problem
 }
 notes.on('status', showStatus)

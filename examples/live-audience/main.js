@@ -15,7 +15,7 @@ const [stage, claps] = await Promise.all([openTopic(waypost, 'stage'), openTopic
 
 function showStatus() {
   status.textContent =
-    stage.state === 'joined' ? `${stage.size.toLocaleString()} here` : `The stage is ${stage.state}`
+    stage.state === 'connected' ? `${stage.size.toLocaleString()} here` : `The stage is ${stage.state}`
 }
 stage.on('size', showStatus)
 stage.on('state', showStatus)

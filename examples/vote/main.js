@@ -46,7 +46,7 @@ async function nominate(peer) {
 let isListing = false
 async function listMembers() {
   const keeper = agreement.get('owner')?.value ?? present().find((peer) => agreement.members.includes(peer))
-  if (isListing || keeper !== waypost.id || agreement.state !== 'ready') return
+  if (isListing || keeper !== waypost.id || agreement.error) return
   if (present().join() === [...agreement.members].sort().join()) return
   isListing = true
   await agreement.updateMembers(present(), { timeoutMs: 5_000 }).catch(console.warn)
@@ -56,10 +56,10 @@ async function listMembers() {
 
 async function show() {
   listMembers()
-  const { members, state } = agreement
+  const { members } = agreement
   const decision = agreement.get('owner')
   const owner = decision ? `${nameOf(decision.value)} is the owner` : 'No owner yet'
-  $('#owner').textContent = state === 'ready' ? owner : `${owner}. Too few voters are here`
+  $('#owner').textContent = agreement.error ? `${owner}. Too few voters are here` : owner
   const rows = members.map((peer) => {
     const row = make('li')
     const disabled = !members.includes(waypost.id) || peer === decision?.value

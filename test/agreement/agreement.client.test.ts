@@ -104,11 +104,11 @@ it('halts while over a third of the members are offline, and resumes when one re
   await openAgreement(bob.room)
   await agreement.propose('first', 1)
   await bob.waypost.close()
-  await expect.poll(() => agreement.state).toBe('halted')
+  await expect.poll(() => agreement.error?.code).toBe('too-few-peers')
   const second = agreement.propose('second', 2)
   await openAgreement((await enter()).room)
   expect((await second).number).toBe(2)
-  await expect.poll(() => agreement.state).toBe('ready')
+  await expect.poll(() => agreement.error).toBeUndefined()
 })
 
 it('explains how to fix invalid calls, a room that does not have agreements enabled, and a full log', async () => {

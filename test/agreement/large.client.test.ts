@@ -39,7 +39,7 @@ it('reaches a decision among 66 members, even if an approving member crashes aft
   await founder.updateMembers(clients.map(({ id }) => id))
   await expect
     .poll(
-      () => agreements.every(({ state, members }) => state === 'ready' && members.length === MEMBERS),
+      () => agreements.every(({ error, members }) => error === undefined && members.length === MEMBERS),
       SLOWLY,
     )
     .toBe(true)
@@ -53,7 +53,7 @@ it('reaches a decision among 66 members, even if an approving member crashes aft
   const decision = founder.propose('owner', clients[2]?.id, { timeoutMs: SLOWLY.timeout })
   await crashed
   await edge.kill()
-  await expect.poll(() => founder.state, SLOWLY).toBe('halted')
+  await expect.poll(() => founder.error?.code, SLOWLY).toBe('too-few-peers')
   await edge.up()
   expect(await verdictOn((await decision).proof, founder.id)).toBe('valid')
   await expect.poll(() => agreements.filter((each) => each.get('owner')).length, SLOWLY).toBe(MEMBERS - 1)

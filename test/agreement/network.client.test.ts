@@ -41,7 +41,7 @@ it('lets the edge choose the members of a network-wide agreement, and lets those
   const { proof } = await late.propose('motto', 'onwards')
   expect(await verdictOn(proof, bob.id)).toBe('valid')
   expect(await codeOf(ada.updateMembers(ada.members.slice(1)))).toBe('not-allowed')
-  await expect.poll(() => ada.state).toBe('ready')
+  await expect.poll(() => ada.error).toBeUndefined()
   // Shortly afterwards, the members open links in their hidden room to compare their latest decision numbers.
   await expect
     .poll(() => hostOf(first, 'agreement').links.all.some(({ isReachable }) => isReachable), SLOWLY)

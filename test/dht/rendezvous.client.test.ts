@@ -54,7 +54,7 @@ describe('content of a peer that shares no room with the reader', () => {
     await got
     // After this delay, the client leaves any room that only the DHT was using.
     await new Promise((resolve) => setTimeout(resolve, PROVIDER_ROOM_LINGER_MS + 500))
-    expect(ours.state).toBe('joined')
+    expect(ours.state).toBe('connected')
     expect(ours.peers.map(({ id }) => id)).toEqual([alice.id])
     expect(library.peers).toMatchObject([{ id: bob.id, presence: { name: 'a reader' } }])
     const heard: unknown[] = []

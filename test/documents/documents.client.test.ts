@@ -95,7 +95,7 @@ it('an invite URL can be used once, by one identity, and grants the role that it
   expect(await codeOf(openDocument(late, ada.url))).toBe('not-allowed')
   expect(await codeOf(bob.members.invite('admin'))).toBe('not-allowed')
   body(bob).insert(0, 'my ')
-  expect(bob.problem).toBe('read-only')
+  expect(bob.error?.code).toBe('read-only')
   expect(text(await openDocument(owner, link))).toBe('plan')
   await openDocument(guest, await ada.members.invite('write'))
   await shows(ada, 'my plan')
@@ -115,7 +115,7 @@ it('a removed member receives no new edits, and its earlier edits remain readabl
   body(bob).insert(0, 'before')
   await saved(bob)
   await ada.members.remove(guest.id)
-  await expect.poll(() => [bob.problem, bob.role]).toEqual(['removed', undefined])
+  await expect.poll(() => [bob.error?.code, bob.role]).toEqual(['removed', undefined])
   body(bob).insert(0, 'late ')
   body(ada).insert(6, ' after')
   const carol = await openDocument(other, link)
@@ -227,18 +227,18 @@ it('a device that is out of space deletes fully synced closed documents, but nev
   const ada = await openDocument(waypost, name)
   body(ada).insert(0, 'a')
   await expect.poll(() => ada.saved).not.toBe('memory')
-  expect([ada.problem, text(await openDocument(waypost, 'closed'))]).toEqual([undefined, ''])
+  expect([ada.error?.code, text(await openDocument(waypost, 'closed'))]).toEqual([undefined, ''])
   isAlwaysFull = true
   body(ada).insert(0, 'b')
-  await expect.poll(() => ada.problem).toBe('storage-failed')
+  await expect.poll(() => ada.error?.code).toBe('storage-failed')
   expect(ada.saved).not.toBe('device')
 })
 
-it('a client with an older schema becomes read-only', async () => {
-  const ada = await open(undefined, { schema: 2 })
-  const bob = await openDocument(await client(), await ada.members.invite('write'), { schema: 1 })
+it('a client with an older version becomes read-only', async () => {
+  const ada = await open(undefined, { version: 2 })
+  const bob = await openDocument(await client(), await ada.members.invite('write'), { version: 1 })
   body(ada).insert(0, 'new')
-  await expect.poll(() => [text(bob), bob.problem]).toEqual(['new', 'newer-schema'])
+  await expect.poll(() => [text(bob), bob.error?.code]).toEqual(['new', 'version-mismatch'])
   body(bob).insert(0, 'old')
   await bob.close()
   expect([text(ada), bob.saved]).toEqual(['new', 'memory'])
@@ -247,7 +247,7 @@ it('a client with an older schema becomes read-only', async () => {
 it('an edit that exceeds the quota stays on the device', async () => {
   const ada = await open('ada')
   body(ada).insert(0, 'x'.repeat(DOCUMENT_BYTES_MAX))
-  await expect.poll(() => [ada.problem, ada.saved]).toEqual(['over-quota', 'device'])
+  await expect.poll(() => [ada.error?.code, ada.saved]).toEqual(['too-large', 'device'])
 })
 
 it('the log server closes sockets that send malicious frames, and reveals nothing to non-members', async () => {
@@ -279,7 +279,7 @@ it('a closed edge enforces the rights in tokens, and closes sockets that do not 
   )
   const eve = await openDocument(await client(undefined, withAccess({ rights: ['join', 'presence'] })), link)
   body(eve).insert(0, 'e')
-  await expect.poll(() => eve.problem).toBe('read-only')
+  await expect.poll(() => eve.error?.code).toBe('read-only')
   eve.awareness.setLocalStateField('user', 'Eve')
   await expect.poll(() => users(ada)).toEqual(['Eve'])
   // The object closes the socket at its first event after the lease has ended.

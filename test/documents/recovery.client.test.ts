@@ -21,7 +21,7 @@ it('a document starts syncing once a token endpoint that failed at first has rec
   const endpoint = new TokenEndpoint(502)
   const document = await openDocument(await openClient(edge.url, { token: endpoint.token }), 'notes')
   await expect.poll(() => endpoint.requests).toBeGreaterThan(1)
-  expect(document.problem).toBeUndefined()
+  expect(document.error?.code).toBeUndefined()
   await expect(document.members.invite('read', { timeoutMs: 50 })).rejects.toMatchObject({
     code: 'timeout',
     message: expect.stringContaining('token() failed: status 502'),
@@ -34,7 +34,7 @@ it('a document reports a refusal from token() once, and only retries when it is 
   const endpoint = new TokenEndpoint(403)
   const waypost = await openClient(edge.url, { token: endpoint.token })
   const document = await openDocument(waypost, 'notes')
-  await expect.poll(() => document.problem).toBe('refused')
+  await expect.poll(() => document.error?.code).toBe('not-allowed')
   expect(document.error).toMatchObject({ code: 'not-allowed', message: expect.stringContaining('403') })
   await expect(document.members.invite('read')).rejects.toBe(document.error)
   expect(await codeOf(hostOf(waypost, 'test').edge.fetch('v1/turn', { withPass: true }))).toBe('not-allowed')
@@ -49,7 +49,7 @@ it('a document reports why the edge refused it, and does not retry', async () =>
   onTestFinished(() => timers.mockRestore())
   const document = await openDocument(await openClient(edge.url, withAccess({ rights: ['mail'] })), 'notes')
   timers.mockClear()
-  await expect.poll(() => document.problem).toBe('refused')
+  await expect.poll(() => document.error?.code).toBe('not-allowed')
   expect(document.error?.message).toContain("right 'join'")
   expect(timers.mock.calls.filter(([, ms = 0]) => Math.abs(ms - DOCUMENT_RETRY_MS) < 1_000)).toEqual([])
 })

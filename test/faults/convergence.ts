@@ -25,7 +25,7 @@ export function divergences(all: readonly Snapshot[]): Violation[] {
     expect('unsent', client.unsent, 0)
     if (room) {
       const members = others.flatMap(({ name, room }) => (room ? `${name} v${room.version} connected` : []))
-      expect('room', room.state, 'joined')
+      expect('room', room.state, 'connected')
       expectPeers('presence', room.peers, members)
     }
     if (sideRoom)
@@ -34,12 +34,12 @@ export function divergences(all: readonly Snapshot[]): Violation[] {
         sideRoom,
         others.flatMap(({ name, sideRoom }) => (sideRoom ? name : [])),
       )
-    if (topic) expect('topic', topic.state, 'joined')
+    if (topic) expect('topic', topic.state, 'connected')
     if (topic && subscribers <= EXACT_TOPIC_SIZE_MAX) expect('topic-size', topic.size, subscribers)
     if (document) expect('document', document.state, 'synced, saved at edge')
     if (document)
       expect('document', document.content === content ? 'the same edits' : 'other edits', 'the same edits')
-    if (agreement) expect('agreement', agreement, 'ready')
+    if (agreement) expect('agreement', agreement, 'connected')
     return found
   })
 }

@@ -239,10 +239,11 @@ export class Workload {
       sideRoom: this.#sideRoom?.peers.map(({ presence }) => `${presence.name}`),
       topic: topic && { state: topic.state, size: topic.size },
       document: document && {
-        state: document.problem ?? `${document.synced ? 'synced' : 'not synced'}, saved at ${document.saved}`,
+        state:
+          document.error?.code ?? `${document.synced ? 'synced' : 'not synced'}, saved at ${document.saved}`,
         content: editsIn(document).toArray().join(),
       },
-      agreement: this.#agreement?.state,
+      agreement: this.#agreement?.error?.code ?? this.#agreement?.state,
     }
   }
 

@@ -75,7 +75,7 @@ export async function killEdges({ clients, kills, print = () => {} }: EdgeTerms)
     for (const person of people) person.talksAtMs = 0
     talk.sinceMs = performance.now()
     const isBack = ({ waypost, room, talksAtMs }: Person) =>
-      talksAtMs > 0 && room.state === 'joined' && waypost.status().edge === `${second.url}/`
+      talksAtMs > 0 && room.state === 'connected' && waypost.status().edge === `${second.url}/`
     if (!(await until(() => people.every(isBack), BACK_MS_MAX)))
       faults.push(
         `${people.filter((person) => !isBack(person)).length} clients did not switch to the second edge in time`,
@@ -85,7 +85,7 @@ export async function killEdges({ clients, kills, print = () => {} }: EdgeTerms)
     await first.up()
     const upMs = performance.now()
     const hasReturned = ({ waypost, room }: Person) =>
-      room.state === 'joined' && waypost.status().edge === `${first.url}/`
+      room.state === 'connected' && waypost.status().edge === `${first.url}/`
     if (!(await until(() => people.every(hasReturned), RETURN_MS_MAX)))
       faults.push(
         `${people.filter((person) => !hasReturned(person)).length} clients did not return to the first edge in time`,

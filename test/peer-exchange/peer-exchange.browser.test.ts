@@ -50,7 +50,7 @@ it('learns of another edge over a direct link after its own edge fails', async (
   for (const peer of [bob, alice])
     await expect.poll(async () => (await peer.report()).edge, { timeout: 80_000 }).toBe(`${second.url}/`)
   expect(await told(alice)).toEqual([`${second.url}/`])
-  await expect.poll(() => alice.page.evaluate(() => tab.room.state), { timeout: 30_000 }).toBe('joined')
+  await expect.poll(() => alice.page.evaluate(() => tab.room.state), { timeout: 30_000 }).toBe('connected')
   await carol.page.evaluate(async () => void (await tab.waypost.join('both')))
   await expect.poll(() => alice.page.evaluate(() => tab.room.peers.length), { timeout: 30_000 }).toBe(2)
 }, 180_000)

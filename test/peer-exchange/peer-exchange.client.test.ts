@@ -84,7 +84,7 @@ describe('a client that is configured with one edge', () => {
     try {
       await Promise.all([uses(alice, second), uses(bob, second)])
       expect((await here.channel('chat').send('under way')).via).toBe('relay')
-      expect(here.state).toBe('joined')
+      expect(here.state).toBe('connected')
     } finally {
       await first.up()
     }

@@ -118,7 +118,7 @@ export const ATTACKS = {
     await using waypost = await openClient(url)
     const document = await openDocument(waypost, crypto.randomUUID())
     document.doc.getText().insert(0, 'a')
-    await expect.poll(() => document.saved === 'edge' || document.problem === 'quota').toBe(true)
+    await expect.poll(() => document.saved === 'edge' || document.error?.code === 'quota').toBe(true)
     return document.saved === 'edge'
   },
   agreements: async (url) => {

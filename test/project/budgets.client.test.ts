@@ -184,7 +184,7 @@ it('refuses writes from an IP address that has exhausted its budget, but still a
     ATTACKS['private mailboxes'],
   ])
   body(document).insert(0, 'x'.repeat(3_100_000))
-  await expect.poll(() => document.problem).toBe('quota')
+  await expect.poll(() => document.error?.code).toBe('quota')
   expect(text(reader)).toBe('stored')
 
   await openRoom(url, [{}, {}])

@@ -57,7 +57,7 @@ it('reports a failing token endpoint as the cause when topics, agreements and ma
   )
   const opening = openTopic(waypost, 'news')
   endpoint.status = 200
-  expect((await opening).state).toBe('joined')
+  expect((await opening).state).toBe('connected')
   await expect.poll(() => reportOf(waypost).mail?.state).toBe('open')
 })
 

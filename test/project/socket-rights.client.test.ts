@@ -48,7 +48,7 @@ const ACTIONS = {
     async edit(user, other, name) {
       const [own] = await shareDocument(user, other, name)
       body(own).insert(0, 'hello')
-      await expect.poll(() => own.saved === 'edge' || own.problem === 'read-only').toBe(true)
+      await expect.poll(() => own.saved === 'edge' || own.error?.code === 'read-only').toBe(true)
       return own.saved === 'edge'
     },
     async showCursor(user, other, name) {

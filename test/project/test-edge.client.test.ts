@@ -27,7 +27,7 @@ it('shows a client as reconnecting to its peers after setOnline() has taken it o
 
   edge.setOnline(alice, false)
   await expect.poll(() => room.peers[0]?.state).toBe('reconnecting')
-  expect(room.state).toBe('joined')
+  expect(room.state).toBe('connected')
   edge.setOnline(alice, true)
   await expect.poll(() => room.peers[0]?.state).toBe('connected')
 })

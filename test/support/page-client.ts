@@ -4,8 +4,8 @@ import type { Page } from 'playwright-core'
 import type {
   ConnectOptions,
   Fields,
+  HandleState,
   Room,
-  RoomState,
   SendOptions,
   Via,
   Waypost,
@@ -144,7 +144,7 @@ export class PageClient {
     )
   }
 
-  async isIn(state: RoomState, timeoutMs = 60_000): Promise<void> {
+  async isIn(state: HandleState, timeoutMs = 60_000): Promise<void> {
     await this.page.waitForFunction((state) => tab.room.state === state, state, {
       timeout: timeoutMs,
       polling,

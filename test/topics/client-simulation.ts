@@ -84,7 +84,7 @@ class TopicWorkload implements FeatureWorkload {
 
   unmet(): Unmet | undefined {
     for (const subscriber of this.#subscribers.values())
-      if (this.#isSubscribed(subscriber) && subscriber.topic?.state !== 'joined')
+      if (this.#isSubscribed(subscriber) && subscriber.topic?.state !== 'connected')
         return ['no recovery', `the topic at ${subscriber.client.page.name} is ${subscriber.topic?.state}`]
     for (const [number, { from, call, audience }] of this.#publications.entries()) {
       const { page } = from.client

@@ -189,7 +189,7 @@ it('refuses an oversized message, and a burst above the rate limit', async () =>
   expect(await codeOf(ada.topic.send(new Uint8Array(randomBytes(62_000))))).toBe('too-large')
   const sends = Array.from({ length: 20 }, () => codeOf(ada.topic.send(new Uint8Array(randomBytes(60_000)))))
   expect(new Set(await Promise.all(sends))).toEqual(new Set(['none', 'rate-limited']))
-  expect(ada.topic.state).toBe('joined')
+  expect(ada.topic.state).toBe('connected')
 })
 
 it('names the invalid argument when openTopic is misused', async () => {
@@ -208,7 +208,7 @@ it('keeps a second handle to a topic open after the first closes, and requires a
   await bob.topic.close()
   await ada.topic.send('still here')
   expect(await new Promise((resolve) => second.on('message', resolve))).toBe('still here')
-  expect([bob.topic.state, bob.messages, second.state]).toEqual(['closed', [], 'joined'])
+  expect([bob.topic.state, bob.messages, second.state]).toEqual(['closed', [], 'connected'])
 })
 
 it('delivers a message sent during a relay restart exactly once, and warns subscribers that other messages may be lost', async () => {

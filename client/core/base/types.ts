@@ -6,7 +6,7 @@ import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { MemberAccess } from '../../../protocol/core/room/client/roster.ts'
 import type { FailureReason } from '../../../protocol/core/webrtc/negotiation/machine.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
-import type { ByteStream, Contact, IdentitySecret, RoomState, Via } from '../api.ts'
+import type { ByteStream, Contact, HandleState, IdentitySecret, Via } from '../api.ts'
 import type { FailureCounts } from './failures.ts'
 
 export type { DeclineReason, FailureReason, PeerId }
@@ -77,7 +77,7 @@ export interface LinkStatus {
 
 export interface RoomStatus {
   readonly name: string
-  readonly state: RoomState | 'joining'
+  readonly state: HandleState
   /** Number of other endpoints. */
   readonly peers: number
   /** Bytes that are waiting to be sent, because of the edge's rate limits or because the socket is reconnecting. */

@@ -7,7 +7,7 @@ import type { BroadcastReport, EndReason } from '../../../protocol/core/room/cli
 import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { makeHello } from '../../../protocol/core/session/handshake/initiator.ts'
 import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
-import type { RoomState } from '../api.ts'
+import type { HandleState } from '../api.ts'
 import { nowMs, setAlarm } from '../base/clock.ts'
 import { loadFailed } from '../base/lazy-code.ts'
 import type { RoomStatus } from '../base/types.ts'
@@ -35,7 +35,7 @@ export interface RoomObserver {
   /** The member's entry in the roster changed. */
   described(member: KnownMember): void
   /** If the room closed although we did not leave it, `error` is the cause. */
-  stateChanged(state: RoomState, error?: WaypostError): void
+  stateChanged(state: HandleState, error?: WaypostError): void
   readonly delivery: {
     receiveFrame(member: string, payload: Uint8Array): void
     report(report: BroadcastReport): void
@@ -52,7 +52,7 @@ export class ActiveRoom {
   readonly #timeoutMs: number
   readonly password: string | undefined
   readonly connection: RoomConnection
-  state: RoomState | 'joining' = 'joining'
+  state: HandleState = 'connecting'
   readonly #owner: RoomOwner
   readonly #entering = Promise.withResolvers<void>()
   #isStarted = false
@@ -119,7 +119,7 @@ export class ActiveRoom {
       this.#owner.links.reveal(member)
       view.arrived(member)
     }
-    if (this.state === 'joined' || this.state === 'reconnecting') view.stateChanged(this.state)
+    if (this.state === 'connected' || this.state === 'reconnecting') view.stateChanged(this.state)
   }
 
   /** Resolves when we are in the room. Each caller has its own timeout and signal, and the join is cancelled once no caller is waiting. */
@@ -132,7 +132,7 @@ export class ActiveRoom {
     const giveUp = (error: WaypostError) => {
       stop()
       reject(error)
-      if (--this.#waiting === 0 && this.state === 'joining') void this.leave()
+      if (--this.#waiting === 0 && this.state === 'connecting') void this.leave()
     }
     const abort = () =>
       giveUp(
@@ -196,13 +196,13 @@ export class ActiveRoom {
         if (!again && this.password === undefined && isLocked) return this.fail(wrongPasswordError(this.name))
         links.roomChanged()
         if (!again && !this.isHidden) links.connectAll(this.members)
-        this.#become('joined')
+        this.#become('connected')
         this.#entering.resolve()
       },
       interrupted: () => {
         if (this.#isReplaced) this.markReplaced()
         links.roomChanged()
-        if (this.state === 'joined') this.#become('reconnecting')
+        if (this.state === 'connected') this.#become('reconnecting')
         else for (const member of this.members) this.#view?.reachChanged(member) // The socket closed while the roster was loading.
       },
       arrived: (member, hello) => {
@@ -239,7 +239,7 @@ export class ActiveRoom {
     }
   }
 
-  #become(state: RoomState, error?: WaypostError): void {
+  #become(state: HandleState, error?: WaypostError): void {
     if (this.state === state) return
     this.state = state
     this.#view?.stateChanged(state, error)

@@ -16,7 +16,7 @@ import {
   type Reach,
 } from '../../../protocol/core/room/membership/machine.ts'
 import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Contact, Peer, PeerState, Room, RoomEvents, RoomState, To, Via } from '../api.ts'
+import type { Contact, HandleState, Peer, PeerState, Room, RoomEvents, To, Via } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import { loadPersistently } from '../base/lazy-code.ts'
 import { Listeners } from '../base/listeners.ts'
@@ -158,7 +158,8 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   #roster: Promise<RosterPresence | undefined> | undefined
   #isExcluded: (endpoint: Endpoint) => boolean = () => false
   #hasMissedUnknownSender = false
-  #state: RoomState | 'joining' = 'joining'
+  #state: HandleState = 'connecting'
+  #error: WaypostError | undefined
 
   constructor(active: ActiveRoom, client: RoomClient, presence: Partial<Presence>) {
     this.room = active.name
@@ -179,7 +180,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     return {
       name: this.room,
       get state() {
-        return view.#state as RoomState
+        return view.#state
+      },
+      get error() {
+        return view.#error
       },
       get peers() {
         view.#peers ??= [...view.#listed].map(({ peer }) => peer)
@@ -267,14 +271,15 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
       connection.dispatch({ kind: 'linked', connectionId, isLinked })
   }
 
-  stateChanged(state: RoomState, error?: WaypostError): void {
-    const isFirst = this.#state === 'joining'
+  stateChanged(state: HandleState, error?: WaypostError): void {
+    const isFirst = this.#state === 'connecting'
     if (state === this.#state || this.#state === 'closed') return
     this.#state = state
+    this.#error = error
     if (state === 'closed') this.#stop(error ?? this.#closedError())
     else {
-      this.delivery.setOnline(state === 'joined')
-      this.#dispatch({ kind: state === 'joined' ? 'entered' : 'interrupted' })
+      this.delivery.setOnline(state === 'connected')
+      this.#dispatch({ kind: state === 'connected' ? 'entered' : 'interrupted' })
     }
     if (isFirst) return
     if (state === 'reconnecting') for (const endpoint of this.everyone) this.reachChanged(endpoint)
@@ -536,8 +541,8 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   audience(): readonly Endpoint[] {
     if (this.#state === 'closed') throw this.#closedError()
     const { everyone } = this
-    if (everyone.length > 0 || this.#state === 'joined') return everyone
-    const hint = "Send it again when `room.state` is 'joined'."
+    if (everyone.length > 0 || this.#state === 'connected') return everyone
+    const hint = "Send it again when `room.state` is 'connected'."
     throw new WaypostError(
       'edge-unreachable',
       `the room '${this.room}' is reconnecting, so we do not know who is in it`,

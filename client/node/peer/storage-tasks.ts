@@ -86,7 +86,7 @@ export class StorageTasks {
   async #keepDocument(inviteUrl: string, name: string): Promise<RunningTask> {
     this.#checkSpace(name, this.#documentBytes.get(name) ?? 1)
     const document = await openDocument(this.#waypost, inviteUrl)
-    if (document.problem === 'removed') {
+    if (document.error?.code === 'removed') {
       await document.close()
       throw new Error('an admin of the document has removed this peer')
     }
@@ -102,7 +102,7 @@ export class StorageTasks {
     let isOver = false
     return {
       isOver: () => {
-        isOver ||= document.problem === 'removed' || this.#usedBesides(name) + bytes() > this.#bytesMax
+        isOver ||= document.error?.code === 'removed' || this.#usedBesides(name) + bytes() > this.#bytesMax
         if (isOver) void document.close()
         return isOver
       },

@@ -35,7 +35,10 @@ export const HINTS = {
   'backup-damaged': 'Copy the whole backup, and import it with the same version of the package.',
 } as const
 
-export type ErrorCode = keyof typeof HINTS
+/** Codes that only documents report. Each such error brings its own hint, so that other pages do not download the text. */
+type DocumentCode = 'removed' | 'read-only' | 'damaged' | 'checkpoint-mismatch' | 'internal'
+
+export type ErrorCode = keyof typeof HINTS | DocumentCode
 
 /**
  * A failure that the application may want to handle. Branch on `code`, because the wording of the message can change.
@@ -65,7 +68,7 @@ export class WaypostError extends Error {
     problem: string,
     options: { cause?: unknown; retryAfterMs?: number; hint?: string; messageId?: string } = {},
   ) {
-    const { retryAfterMs, hint = HINTS[code] } = options
+    const { retryAfterMs, hint = HINTS[code as keyof typeof HINTS] } = options
     super(`${problem}. ${hint}`, options)
     WaypostError.onError?.(code)
     this.code = code

@@ -33,5 +33,5 @@ it('join() rejects with the end time of the ban, whether or not the blacklisted 
     expect(Math.abs(Date.now() + Number((error as WaypostError).retryAfterMs) - untilMs)).toBeLessThan(10_000)
   }
   await using bob = await connect(edge.url, { network: 'demo' })
-  expect((await bob.join('lobby')).state).toBe('joined')
+  expect((await bob.join('lobby')).state).toBe('connected')
 })

@@ -44,5 +44,5 @@ it('changing the result of the authorize hook updates a member’s claims and ri
   await expect.poll(() => watcher.peers[0]?.claims).toEqual({ role: 'reader' })
   await expect.poll(() => codeOf(bob.channel('chat').send('hello'))).toBe('not-allowed')
   await setAnswer('bob', false)
-  await expect.poll(() => [bob.state, watcher.state, watcher.peers]).toEqual(['closed', 'joined', []])
+  await expect.poll(() => [bob.state, watcher.state, watcher.peers]).toEqual(['closed', 'connected', []])
 })

@@ -47,7 +47,7 @@ it.each([
   ['an ES256 signature', signed('ES256', { exp, aud: 'waypost' })],
   ['an EdDSA signature', signed('EdDSA', { exp, aud: ['other', 'waypost'] })],
 ])('a token with %s grants access to the room', async (_, token) => {
-  expect((await (await openClient(edge.url, { token })).join('team-7')).state).toBe('joined')
+  expect((await (await openClient(edge.url, { token })).join('team-7')).state).toBe('connected')
 })
 
 it.each([
@@ -80,7 +80,7 @@ it.each([502, 'throws'] as const)(
     const joining = (await openClient(edge.url, { token: endpoint.token })).join(newRoom())
     await expect.poll(() => endpoint.requests).toBeGreaterThan(1)
     endpoint.status = 200
-    expect((await joining).state).toBe('joined')
+    expect((await joining).state).toBe('connected')
   },
 )
 
@@ -262,5 +262,5 @@ it('a token that expires before it reaches the edge is replaced', async () => {
     return expired()
   }
   const room = await (await openClient(edge.url, { token })).join(newRoom())
-  expect([isFirst, room.state]).toEqual([false, 'joined'])
+  expect([isFirst, room.state]).toEqual([false, 'connected'])
 })

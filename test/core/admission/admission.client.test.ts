@@ -52,7 +52,7 @@ describe('a pass', () => {
     const room = await waypost.join(newRoom())
     await expect.poll(() => passes.length).toBe(2)
     await waypost.join(newRoom())
-    expect([room.state, (await passesGiven(edge)) - before]).toEqual(['joined', 1])
+    expect([room.state, (await passesGiven(edge)) - before]).toEqual(['connected', 1])
   })
 })
 
@@ -106,7 +106,7 @@ describe('rotation of PASS_SECRET', () => {
     const rooms = [await alice.join(name), await bob.join(name)]
     const together = () => rooms.map(({ state, peers }) => [state, peers.length])
     const areBack = () =>
-      expect.poll(together, { timeout: 30_000 }).toEqual(Array.from({ length: 2 }, () => ['joined', 1]))
+      expect.poll(together, { timeout: 30_000 }).toEqual(Array.from({ length: 2 }, () => ['connected', 1]))
     await areBack()
     expect(await passesGiven(edge)).toBe(2)
 

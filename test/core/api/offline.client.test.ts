@@ -75,10 +75,10 @@ describe('a client that connects while the edge is unreachable', () => {
       alice.join(name, { timeoutMs: 60_000 }),
     ]
     await expect.poll(() => reportOf(alice).mail).toMatchObject({ state: 'connecting', outbox: 1 })
-    expect(reportOf(alice).rooms).toMatchObject([{ name, state: 'joining' }])
+    expect(reportOf(alice).rooms).toMatchObject([{ name, state: 'connecting' }])
     await edge.up()
     expect(await sending).toMatchObject({ via: 'mailbox' })
-    expect((await joining).state).toBe('joined')
+    expect((await joining).state).toBe('connected')
     await isOpen(alice)
     expect(await readMail('bob', alice)).toEqual(['from the train', 'the last'])
   })

@@ -202,7 +202,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     const [ada, bob] = [await enter(name, 'Ada'), await enter(name, 'Bob')]
     await sees(ada.room, ['Bob'])
     await edge.restart({})
-    await expect.poll(() => [ada.room.state, bob.room.state], SLOW).toEqual(['joined', 'joined'])
+    await expect.poll(() => [ada.room.state, bob.room.state], SLOW).toEqual(['connected', 'connected'])
     bob.room.updatePresence({ name: 'Bobby' })
     await sees(ada.room, ['Bobby'])
     expect(await codeOf((await openClient(edge.url)).join(name))).toBe('wrong-password')

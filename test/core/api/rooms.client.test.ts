@@ -106,7 +106,7 @@ describe('a room', () => {
     await leaving
     expect(again).not.toBe(ada)
     await expect.poll(() => again?.peers.length).toBe(1)
-    expect([ada.state, again?.state]).toEqual(['closed', 'joined'])
+    expect([ada.state, again?.state]).toEqual(['closed', 'connected'])
   })
 
   it('accepts any printable name up to the maximum length', async () => {

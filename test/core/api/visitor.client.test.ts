@@ -22,7 +22,9 @@ it.for([
   const room = await (await openClient(proxy.url)).join(name)
   const missed: unknown[] = []
   room.on('missed', (peer) => missed.push(peer))
-  const isBack = new Promise<void>((resolve) => room.on('state', (state) => state === 'joined' && resolve()))
+  const isBack = new Promise<void>((resolve) =>
+    room.on('state', (state) => state === 'connected' && resolve()),
+  )
   proxy.goSilent()
   if (hasVisitor) {
     const visit = await (await openClient(edge.url)).join(name)

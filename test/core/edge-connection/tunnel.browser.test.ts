@@ -109,6 +109,6 @@ it('a restart of the edge does not make the client switch to the tunnel', async 
   await expect.poll(() => room.state).toBe('reconnecting')
   expect(await codeOf(waypost.join(newRoom(), { timeoutMs: 1_000 }))).toBe('edge-unreachable')
   await edge.up()
-  await expect.poll(() => room.state).toBe('joined')
+  await expect.poll(() => room.state).toBe('connected')
   expect(waypost.status().transport).toBe('websocket')
 })

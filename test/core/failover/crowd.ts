@@ -89,7 +89,7 @@ export class Crowd {
       return waiting.size
     }
     const isJoined = ({ room, others }: Member) =>
-      room.state === 'joined' && room.peers.filter(({ via }) => via !== undefined).length === others
+      room.state === 'connected' && room.peers.filter(({ via }) => via !== undefined).length === others
     return {
       firstMs: await until(() => countWaiting() < this.#members.length),
       lastMs: await until(() => countWaiting() === 0),

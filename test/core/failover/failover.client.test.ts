@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { Edge } from '../../../client/core/edge/edge.ts'
-import type { RoomState, Waypost } from '../../../client/index.ts'
+import type { HandleState, Waypost } from '../../../client/index.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients.ts'
 import { freePort, LocalEdge } from '../../support/local-edge.ts'
@@ -83,7 +83,7 @@ describe('two edges', () => {
     const name = newRoom()
     const [room, bobs] = await Promise.all([alice.join(name), bob.join(name)])
     await expect.poll(() => [room.peers.length, bobs.peers.length]).toEqual([1, 1])
-    const states: RoomState[] = []
+    const states: HandleState[] = []
     const left: string[] = []
     room.on('state', (state) => void states.push(state))
     room.on('leave', ({ id }) => void left.push(id))
@@ -105,8 +105,8 @@ describe('two edges', () => {
     await chat.send('after')
     const all = ['before', ...Array.from({ length: 20 }, (_, i) => `under way ${i}`), 'after']
     expect(heard).toEqual(all)
-    expect(room.state).toBe('joined')
-    expect(states).toEqual(['reconnecting', 'joined', 'reconnecting', 'joined'])
+    expect(room.state).toBe('connected')
+    expect(states).toEqual(['reconnecting', 'connected', 'reconnecting', 'connected'])
     expect(left).toEqual([])
     expect(reportOf(alice).drops['pass-foreign']).toBe(undefined)
   })

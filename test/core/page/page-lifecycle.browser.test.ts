@@ -68,7 +68,7 @@ describe('a page', () => {
     // Only the timers of a Web Worker keep the page in the room.
     const untilMs = Date.now() + 3 * PRESENCE_TIMEOUT_MS
     while (Date.now() < untilMs) {
-      expect(await bob.page.evaluate(() => tab.room.state)).toBe('joined')
+      expect(await bob.page.evaluate(() => tab.room.state)).toBe('connected')
       await alice.page.waitForTimeout(500)
     }
     expect(await alice.events()).toEqual([`join ${bob.id}`])

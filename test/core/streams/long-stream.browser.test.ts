@@ -115,7 +115,7 @@ it('a stream of 21 MB arrives intact while the direct path breaks five times and
     if (done !== RESTART_AFTER_CUT) continue
     await edge.kill()
     await edge.up()
-    await Promise.all([alice, bob].map((peer) => peer.isIn('joined')))
+    await Promise.all([alice, bob].map((peer) => peer.isIn('connected')))
   }
   const written = await endsSpeaking(alice)
   expect(written).toBeGreaterThanOrEqual(BYTES)

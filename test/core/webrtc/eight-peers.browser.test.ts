@@ -53,7 +53,7 @@ describe('eight pages', () => {
     await edge.kill()
     await each((peer) => peer.isIn('reconnecting'))
     await edge.up()
-    await each((peer) => peer.isIn('joined'))
+    await each((peer) => peer.isIn('connected'))
     await each((peer) => peer.sees(...others(peer)))
     sending = false
     const counts = await talks

@@ -131,7 +131,7 @@ describe('a direct path', () => {
     await alice.isIn('reconnecting')
     expect(await alice.sends('still here', { to: bob })).toBe('direct')
     await alice.page.context().setOffline(false)
-    await alice.isIn('joined')
+    await alice.isIn('connected')
     await alice.sees(bob)
     await alice.sends('back')
     await bob.receives('back')

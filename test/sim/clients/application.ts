@@ -222,7 +222,7 @@ export class Membership {
     const audience = (to ? [to] : room.peers).map(
       ({ id }) => clients.get(id)?.lastMembership(this.name) as Membership,
     )
-    const isEmpty = () => room.state === 'joined' && room.peers.length === 0
+    const isEmpty = () => room.state === 'connected' && room.peers.length === 0
     const wasEmpty = isEmpty()
     const target = to ? audience[0]?.client.page.name : 'everyone'
     const what = `${kind} #${number} to ${target} (${this.name}, ${channel}, ${priority})`

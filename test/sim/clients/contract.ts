@@ -442,7 +442,8 @@ export class Contract implements Observer {
     const where = `${membership.name} at ${nameOf(membership)}`
     const peers = membership.room?.peers ?? []
     const others = everyone.filter((other) => other !== membership && other.name === membership.name)
-    if (membership.room?.state !== 'joined') return ['no recovery', `${where} is ${membership.room?.state}`]
+    if (membership.room?.state !== 'connected')
+      return ['no recovery', `${where} is ${membership.room?.state}`]
     for (const other of others) {
       const peer = peers.find(({ id }) => id === other.client.waypost?.id)
       if (peer === undefined) return ['missing peer', `${where} lacks ${nameOf(other)}`]

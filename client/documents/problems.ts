@@ -1,0 +1,30 @@
+// The reasons why a document cannot sync or save, and the errors that report them to the application.
+
+import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
+
+const PROBLEMS = {
+  'too-large': ['the document is full, or an edit is too large', 'Raise DOCUMENT_BYTES_MAX at the edge.'],
+  quota: ['the edge cannot store the edits, because a quota is used up'],
+  'version-mismatch': [
+    'a newer version of the application has edited the document',
+    'Reload the application.',
+  ],
+  removed: ['this user is no longer a member of the document', 'Ask an admin for a new invitation.'],
+  'storage-failed': ['the edits could not be saved on this device', 'Free some disk space.'],
+  'read-only': ['this user may not edit the document', 'Disable the editor while `role` is `read`.'],
+  unverified: [
+    'the edge sent a forged entry or a different history',
+    'Report this to the operator of the edge.',
+  ],
+  damaged: ['an edit has damaged the open copy of the document', 'Open the document again.'],
+  internal: ['syncing failed because of a bug', 'Please report the error in the console.'],
+  'checkpoint-mismatch': ['members disagree about a compaction', 'Nothing is lost. A third member decides.'],
+} satisfies Partial<Record<ErrorCode, [message: string, hint?: string]>>
+
+/** After `refused`, the application gets the error of the edge or of `token()`. */
+export type DocumentProblem = keyof typeof PROBLEMS | 'refused'
+
+export function problemError(problem: keyof typeof PROBLEMS): WaypostError {
+  const [message, hint] = PROBLEMS[problem]
+  return new WaypostError(problem, message, hint === undefined ? {} : { hint })
+}
