@@ -27,15 +27,18 @@ export function edgeUrl(text: string | undefined, example: string): URL {
   )
 }
 
-/** Returns the admin token from the environment. If the edge runs on this machine, the token in .dev.vars is the fallback. */
-export function findAdminToken(edge: URL): string | undefined {
-  const mayRead = isLocal(edge) && existsSync(DEV_VARS)
-  return process.env.ADMIN_TOKEN || (mayRead ? readDevVars('.').ADMIN_TOKEN : undefined)
+/** Returns a secret from the environment. If the edge runs on this machine, .dev.vars is the fallback. */
+function findSecret(edge: URL, name: string): string | undefined {
+  return process.env[name] || (isLocal(edge) && existsSync(DEV_VARS) ? readDevVars('.')[name] : undefined)
 }
 
-/** Returns the `token` option for `connect()` if TOKEN_SECRET is set in the environment. */
-export function tokenFor(network: string) {
-  const { TOKEN_SECRET: secret } = process.env
+export const findAdminToken = (edge: URL) => findSecret(edge, 'ADMIN_TOKEN')
+
+/** Returns the `token` option for `connect()`. It uses the token in WAYPOST_TOKEN, or else signs tokens with TOKEN_SECRET if it is known. */
+export function tokenFor(edge: URL, network: string): { token?(): Promise<string> } {
+  const token = process.env.WAYPOST_TOKEN
+  if (token) return { token: async () => token }
+  const secret = findSecret(edge, 'TOKEN_SECRET')
   return secret ? { token: () => createToken(secret, { networks: [network] }) } : {}
 }
 

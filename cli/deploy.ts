@@ -4,7 +4,7 @@ import { spawnSync } from 'node:child_process'
 import { rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { CommandError } from './command-error.ts'
-import { newSecret } from './dev-vars.ts'
+import { DEV_VARS, newSecret, ownDevVars } from './dev-vars.ts'
 import type { Project } from './project.ts'
 import { readConfig, writeWorker } from './worker-config.ts'
 
@@ -32,6 +32,7 @@ export async function deploy(project: Project, folder: string | undefined, dryRu
   await warnOfInvocationLogs(project, worker?.path ?? project.wranglerConfig)
   if (dryRun) {
     run(project, ['deploy', ...options, '--dry-run'])
+    warnOfLocalSecrets(project, [])
     if (worker === undefined) return
     const edge = (site ?? project.functions) === undefined ? '/' : '/edge/'
     return say(`\nA deploy would publish the Worker "${worker.name}", with the edge at ${edge}`)
@@ -39,13 +40,14 @@ export async function deploy(project: Project, folder: string | undefined, dryRu
   requireLogin(project)
   const known = knownSecrets(project, config)
   const commandToSet = (secret: string) =>
-    `npx wrangler secret put ${secret}${worker === undefined ? '' : ` --name ${worker.name}`}`
+    `${wranglerCommand(project)} secret put ${secret}${worker === undefined ? '' : ` --name ${worker.name}`}`
   const secrets = {
     PASS_SECRET: known.includes('PASS_SECRET') ? undefined : newSecret(),
     ADMIN_TOKEN: known.includes('ADMIN_TOKEN') ? undefined : newAdminToken(commandToSet('ADMIN_TOKEN')),
   }
   upload(project, options, secrets)
   say(LIMITS)
+  warnOfLocalSecrets(project, known)
   if (!known.includes('TOKEN_SECRET'))
     say(
       '\nWithout the secret TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, this edge is open: everyone can join its rooms,\n' +
@@ -56,9 +58,12 @@ export async function deploy(project: Project, folder: string | undefined, dryRu
 
 async function buildPage(project: Project): Promise<string | undefined> {
   if (!project.hasPage) return undefined
-  const { createBuilder } = await project.vite()
-  const builder = await createBuilder({ root: project.folder, logLevel: 'warn' }, null)
-  await builder.buildApp()
+  const { build, createBuilder } = await project.vite()
+  const options = { root: project.folder, logLevel: 'warn' }
+  const built = createBuilder?.(options, null).then((builder) => builder.buildApp()) ?? build(options)
+  await built.catch(({ message }: Error) => {
+    throw new CommandError(`Vite could not build the site, so nothing was deployed.\n${message}`)
+  })
   return project.builtFolder('build')
 }
 
@@ -71,11 +76,21 @@ async function warnOfInvocationLogs(project: Project, config: string | undefined
     )
 }
 
+/** An application that works locally would otherwise lose its secrets without notice. `known` are those that the Worker already has. */
+function warnOfLocalSecrets(project: Project, known: readonly string[]): void {
+  const names = ownDevVars(project.folder).filter((name) => !known.includes(name))
+  if (names.length > 0)
+    say(
+      `\nA deploy does not upload ${DEV_VARS}, which sets ${names.join(', ')}.\n` +
+        `If the deployed Worker needs one of these, run: ${wranglerCommand(project)} secret put NAME${project.hasWorker ? '' : ` --name ${project.name}`}`,
+    )
+}
+
 function requireLogin(project: Project): void {
   if (wrangler(project, ['whoami', '--json'], 'pipe').status === 0) return
   throw new CommandError(
     'You are not logged in to Cloudflare.',
-    'Run `npx wrangler login`, or set CLOUDFLARE_API_TOKEN. You can start with a free account.',
+    `Run \`${wranglerCommand(project)} login\`, or set CLOUDFLARE_API_TOKEN. You can start with a free account.`,
   )
 }
 
@@ -131,7 +146,11 @@ function run(project: Project, args: readonly string[]): void {
     throw new CommandError('The deploy failed.', 'See the output above for the cause.')
 }
 
-function wrangler(project: Project, args: readonly string[], output: 'inherit' | 'pipe') {
+/** The command with which the developer can run wrangler. `npx wrangler` would download a version that needs a recent Node. */
+const wranglerCommand = (project: Project) =>
+  project.has('wrangler') ? 'npx wrangler' : 'npx waypost wrangler'
+
+export function wrangler(project: Project, args: readonly string[], output: 'inherit' | 'pipe') {
   const folder = dirname(project.resolve('wrangler/package.json'))
   return spawnSync(process.execPath, [join(folder, 'bin', 'wrangler.js'), ...args], {
     cwd: project.folder,

@@ -39,3 +39,9 @@ export function ensureDevVars(folder: string, secrets: readonly string[] = []): 
 export function readDevVars(folder: string): Record<string, string> {
   return parseEnv(readFileSync(join(folder, DEV_VARS), 'utf8')) as Record<string, string>
 }
+
+/** Returns the names that the application has added to the file. */
+export function ownDevVars(folder: string): string[] {
+  const names = existsSync(join(folder, DEV_VARS)) ? Object.keys(readDevVars(folder)) : []
+  return names.filter((name) => !(name in DEFAULTS))
+}

@@ -5,12 +5,15 @@ import { existsSync, mkdirSync } from 'node:fs'
 import { type IncomingMessage, request, type ServerResponse } from 'node:http'
 import { createServer } from 'node:net'
 import { dirname, join } from 'node:path'
+import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { stripVTControlCharacters } from 'node:util'
 import { CommandError } from './command-error.ts'
 import { DEV_VARS, ensureDevVars, readDevVars } from './dev-vars.ts'
 import { type LocalEdge, startLocalEdge } from './local-edge.ts'
 import { startMiniflareEdge } from './miniflare-edge.ts'
 import type { Project } from './project.ts'
+import { onParentExit } from './tools.ts'
 import { readSettings, writeWorker } from './worker-config.ts'
 
 type Middleware = (incoming: IncomingMessage, response: ServerResponse, next: () => void) => void
@@ -168,9 +171,9 @@ async function servePage(project: Project, edge: string, isShared: boolean): Pro
 }
 
 function startBuiltEdge(project: Project, port: number): Promise<LocalEdge> {
-  const { folder } = project
+  const wrangler = dirname(project.resolve('wrangler/package.json'))
   const stateFolder = project.workFolder('state')
-  return startLocalEdge({ project: folder, port, stateFolder, vars: readDevVars(folder) })
+  return startLocalEdge({ project: wrangler, port, stateFolder, vars: readDevVars(project.folder) })
 }
 
 async function startCloudEdge(project: Project, port: number): Promise<LocalEdge> {
@@ -216,24 +219,29 @@ async function wranglerOptions(
 
 /** Starts `wrangler dev`, and resolves once the Worker responds to requests. */
 async function startWrangler(project: Project, port: number, options: readonly string[]): Promise<LocalEdge> {
-  const tool = startTool(project, 'wrangler', [
-    ...options,
-    '--port',
-    `${port}`,
-    '--show-interactive-dev-session=false',
-  ])
+  const args = [...options, '--port', `${port}`, '--show-interactive-dev-session=false']
+  const tool = startTool(project, 'wrangler', args, EDGE_NOISE)
   const failed = tool.ended.then(crashed)
   const request = () => fetch(`http://localhost:${port}/edge/`).catch(() => sleep(WORKER_CHECK_MS))
   for (;;) if (await Promise.race([failed, request()])) return { port, ...tool }
 }
 
-/** Runs the `dev` command of a tool that the application has installed. */
-function startTool(project: Project, tool: 'vite' | 'wrangler', options: readonly string[]) {
+/** wrangler's lines about bindings and the edge's requests. There are so many that they would hide the application's own output. */
+const EDGE_NOISE =
+  /^(?:env\.\w+ |Binding +Resource|Your Worker has access|\[wrangler:\w+\] [A-Z]+ \/edge\/\S* [1-4])/
+
+/** Runs the `dev` command of a tool, and prints its output except for the lines that match `hidden`. */
+function startTool(project: Project, tool: 'vite' | 'wrangler', options: readonly string[], hidden?: RegExp) {
   const script = join(dirname(project.resolve(`${tool}/package.json`)), 'bin', `${tool}.js`)
   const child = spawn(process.execPath, [script, 'dev', ...options], {
     cwd: project.folder,
-    stdio: 'inherit',
+    stdio: ['inherit', hidden ? 'pipe' : 'inherit', 'inherit'],
   })
+  if (child.stdout !== null)
+    createInterface(child.stdout).on(
+      'line',
+      (line) => hidden?.test(stripVTControlCharacters(line)) || process.stdout.write(`${line}\n`),
+    )
   const ended = new Promise<void>((resolve) => child.once('exit', () => resolve()))
   const stop = () => {
     child.kill()
@@ -243,19 +251,11 @@ function startTool(project: Project, tool: 'vite' | 'wrangler', options: readonl
   return { ended, stop }
 }
 
-const PARENT_CHECK_MS = 250
-
-/** Resolves when the process is told to stop. npm does not forward SIGTERM, so we also stop when the parent process exits. */
+/** Resolves when the process is told to stop, or when its parent exits. */
 function stopSignal(): Promise<void> {
   return new Promise((resolve) => {
     for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.once(signal, () => resolve())
-    const parent = process.ppid
-    const timer = setInterval(() => {
-      if (process.ppid === parent) return
-      clearInterval(timer)
-      resolve()
-    }, PARENT_CHECK_MS)
-    timer.unref()
+    onParentExit(resolve)
   })
 }
 

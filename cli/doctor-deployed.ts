@@ -6,7 +6,7 @@ import { connect } from 'node:http2'
 import { get as httpsGet } from 'node:https'
 import { AdminApi, edgeUrl, findAdminToken, QUOTA_ADVICE } from './admin-api.ts'
 import { CommandError } from './command-error.ts'
-import { checkTurn, fetchBootstrap, fetchHealth, meet } from './doctor.ts'
+import { checkTurn, fetchBootstrap, fetchHealth, meet, NEEDS_TOKEN, type Venue } from './doctor.ts'
 
 interface Row {
   readonly name: string
@@ -101,7 +101,7 @@ const MESSAGE_MS = 1_000
 const STATES = { met: 'ok', missed: 'MISSED', unknown: 'no data', deploy: 'needs a real deploy' }
 
 /** Prints the result of every check, and then throws a CommandError if any goal was missed. */
-export async function doctorDeployed(url: string | undefined): Promise<void> {
+export async function doctorDeployed(url: string | undefined, venue: Venue = {}): Promise<void> {
   const base = edgeUrl(url, 'npx waypost doctor --deployed https://my-app.example/edge')
   const timings = await timeConnections(base)
   const { bootstrap } = await fetchBootstrap(base)
@@ -112,7 +112,7 @@ export async function doctorDeployed(url: string | undefined): Promise<void> {
   const checks = [
     () => latencyRows(timings, isDeployed),
     () => Promise.all([base.href, ...others.map((other) => `${other}/`)].map(healthRow)),
-    () => peerRows(base, bootstrap.access),
+    () => peerRows(base, bootstrap.access, venue),
     () => siteRows(base, isDeployed),
     () => metricRows(base, isDeployed),
   ]
@@ -201,18 +201,14 @@ async function healthRow(edge: string): Promise<Row> {
   }
 }
 
-async function peerRows(base: URL, access: string): Promise<Row[]> {
+async function peerRows(base: URL, access: string, venue: Venue): Promise<Row[]> {
   const meeting = { name: 'two clients meet', goal: `the first message within ${MESSAGE_MS} ms` }
   const turn = { name: 'TURN', goal: 'a server accepts the credentials' }
-  if (access !== 'open' && !process.env.TOKEN_SECRET)
-    return [meeting, turn].map((row) => ({
-      ...row,
-      measured: '',
-      state: 'unknown',
-      advice: 'The edge is closed. Set TOKEN_SECRET in the environment.',
-    }))
   try {
-    const met = await meet(base)
+    const met = await meet(base, access, venue)
+    const advice = `The edge is closed. ${NEEDS_TOKEN}.`
+    if (met === undefined)
+      return [meeting, turn].map((row) => ({ ...row, measured: '', state: 'unknown', advice }))
     const { works, text } = await checkTurn(met.turn)
     return [
       {

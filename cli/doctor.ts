@@ -1,8 +1,7 @@
 // `npx waypost doctor` diagnoses why peers cannot connect from this machine.
 
 import { hostOf } from '../client/core/host/feature-registry.ts'
-import { connect } from '../client/index.ts'
-
+import { connect, type WaypostError } from '../client/index.ts'
 import { edgeUrl, isLocal, quotaFailure, readJson, tokenFor } from './admin-api.ts'
 import { CommandError } from './command-error.ts'
 import { type Credentials, type Nat, natKind, stunServers, tryTurn } from './stun.ts'
@@ -23,19 +22,34 @@ interface Bootstrap {
   readonly relays: readonly { readonly url: string }[]
 }
 
+/** Where the doctor's two clients meet. A token may allow only some networks and rooms. */
+export interface Venue {
+  readonly network?: string
+  readonly room?: string
+}
+
+export const NEEDS_TOKEN = "Put a user's token into WAYPOST_TOKEN, or the edge's secret into TOKEN_SECRET"
+
 /** Throws a CommandError for the first problem that would prevent peers from connecting. */
-export async function doctor(url: string): Promise<void> {
+export async function doctor(url: string, venue: Venue = {}): Promise<void> {
   const base = edgeUrl(url, 'npx waypost doctor https://my-app.example/edge')
   const { bootstrap, roundTripMs, clockOffMs } = await fetchBootstrap(base)
   say('Edge', `answers in ${roundTripMs} ms, version ${bootstrap.version.software}`)
   say('Clock', clockState(clockOffMs))
   await checkQuota(base)
-  const { messageMs, turn } = await meet(base)
-  say('Message', `arrived in ${messageMs} ms, from one client here to another`)
-  say('TURN', (await checkTurn(turn)).text)
+  const meeting = await meet(base, bootstrap.access, venue)
+  if (meeting === undefined) {
+    say('Socket', 'reaches the edge, which is closed and asks for a token')
+  } else {
+    say('Message', `arrived in ${meeting.messageMs} ms, from one client here to another`)
+    say('TURN', (await checkTurn(meeting.turn)).text)
+  }
   say('NAT', await natState(bootstrap.iceServers))
-  const next = isLocal(base) ? '' : ` On another device, open ${new URL('#doctor', base)}`
-  process.stdout.write(`\nPeers can connect from here.${next}\n`)
+  const verdict = meeting
+    ? 'Peers can connect from here.'
+    : `The edge is reachable from here, but messages and TURN were not tested.\n${NEEDS_TOKEN}, and run this again.`
+  const next = isLocal(base) ? '' : `\nOn another device, open ${new URL('#doctor', base)}`
+  process.stdout.write(`\n${verdict}${next}\n`)
 }
 
 const NATS: Readonly<Record<Nat, string>> = {
@@ -113,10 +127,16 @@ function unreachable(base: URL, error: Error): CommandError {
   )
 }
 
-/** Connects two clients, sends a message between them, and fetches TURN credentials with one client's pass. */
-export async function meet(base: URL) {
-  const options = { relayOnly: true, timeoutMs: TIMEOUT_MS, ...tokenFor('default') }
-  const name = crypto.randomUUID()
+/**
+ * Connects two clients, sends a message between them, and fetches TURN credentials with one client's pass. Resolves to undefined if the edge
+ * is closed and we have no token.
+ */
+export async function meet(
+  base: URL,
+  access: string,
+  { network = 'default', room: name = crypto.randomUUID() }: Venue,
+) {
+  const options = { network, relayOnly: true, timeoutMs: TIMEOUT_MS, ...tokenFor(base, network) }
   try {
     await using alice = await connect(base.href, options)
     await using bob = await connect(base.href, options)
@@ -127,9 +147,19 @@ export async function meet(base: URL) {
     const response = await hostOf(alice, 'doctor').edge.fetch('v1/turn', { withPass: true })
     return { messageMs, turn: (await response.json()) as TurnAnswer }
   } catch (error) {
-    if ((error as { code?: string }).code === 'quota') throw quotaFailure((error as Error).message)
+    const { code, message, hint } = error as WaypostError
+    if (code === 'quota') throw quotaFailure(message)
+    if (code === 'not-allowed' && access !== 'open') {
+      if (options.token === undefined) return undefined
+      throw new CommandError(
+        `The edge is reachable, but refuses the token: ${message}.`,
+        'Check the token or the secret. If the token allows only some networks or rooms, pass --network and --room.',
+      )
+    }
+    if (code !== 'edge-unreachable' && code !== 'timeout')
+      throw new CommandError(`No message arrives: ${message}.`, hint)
     throw new CommandError(
-      `The edge answers, but no message arrives: ${(error as Error).message}`,
+      `The edge answers, but no message arrives: ${message}.`,
       'A proxy or firewall may block both WebSockets and event streams. Try another network.',
     )
   }

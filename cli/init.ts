@@ -1,19 +1,16 @@
 // `npx waypost init` creates a small, working application from one of the examples.
 
-import { spawnSync } from 'node:child_process'
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { delimiter, join, relative, resolve } from 'node:path'
+import { join, relative, resolve } from 'node:path'
 import { CommandError } from './command-error.ts'
 import { ensureDevVars } from './dev-vars.ts'
 import { EXAMPLES, EXAMPLES_FOLDER } from './examples.ts'
 import { BUILT_EDGE } from './local-edge.ts'
-import { OWN_PACKAGE, type PackageJson, type Project, readPackageJson, testedVersion } from './project.ts'
+import { type PackageJson, type Project, readPackageJson } from './project.ts'
+import { INSTALL_SCRIPTS, npmInstall, OWN_PACKAGE, testedVersion } from './tools.ts'
 
 /** These tools are pinned to the versions that Waypost is tested with, because npm would choose older ones when it runs on an old Node. */
 const TOOLS = ['miniflare', 'node', 'vite', 'wrangler']
-
-/** npm runs a package's install scripts only if the application allows it, and these packages do not work without their scripts. */
-const INSTALL_SCRIPTS = { node: true, workerd: true, esbuild: true }
 
 const IGNORED = ['node_modules/', 'dist/', '.waypost/', '.wrangler/', '.dev.vars']
 
@@ -37,8 +34,8 @@ export function init(project: Project, example: string): void {
   if (example === 'functions') ensureDevVars(folder, ['JWT_SECRET'])
   if (!existsSync(join(folder, '.gitignore')))
     writeFileSync(join(folder, '.gitignore'), `${IGNORED.join('\n')}\n`)
-  process.stdout.write('Installing the tools …\n')
-  install(folder)
+  process.stdout.write('Installing Vite, wrangler and Node. This downloads several hundred megabytes …\n')
+  npmInstall(folder, `Fix the problem shown above, then run \`npm install\` in ${folder}.`)
   const enter = relative(process.cwd(), folder)
   process.stdout.write(`\nDone. Start the app with:\n\n${enter && `  cd ${enter}\n`}  npx waypost dev\n`)
 }
@@ -60,8 +57,10 @@ function packagesImportedBy(example: string): string[] {
 
 function writePackageJson({ folder, name }: Project, packages: readonly string[]): void {
   const own: PackageJson & { private?: true } = readPackageJson(folder) ?? { private: true }
+  // Packages that the application already has keep their versions.
+  const isMissing = (name: string) => !(name in { ...own.dependencies, ...own.devDependencies })
   const versionsOf = (names: readonly string[]) =>
-    Object.fromEntries(names.map((name) => [name, testedVersion(name)]))
+    Object.fromEntries(names.filter(isMissing).map((name) => [name, testedVersion(name)]))
   const merged = {
     name,
     ...own,
@@ -84,22 +83,4 @@ function ownSource(folder: string): string | undefined {
   const { dependencies, devDependencies } = readPackageJson(installedIn) ?? {}
   const [, file] = /^file:(.+)$/.exec(dependencies?.waypost ?? devDependencies?.waypost ?? '') ?? []
   return file && `file:${relative(folder, resolve(installedIn, file))}`
-}
-
-function install(folder: string): void {
-  // Remove the folders that npx added to PATH, because this installation may replace the `node` binary in them.
-  const path = (process.env.PATH ?? '')
-    .split(delimiter)
-    .filter((entry) => !entry.endsWith(join('node_modules', '.bin')))
-  const { status } = spawnSync('npm', ['install', '--no-audit', '--no-fund', '--loglevel=error'], {
-    cwd: folder,
-    stdio: ['ignore', 'ignore', 'inherit'],
-    env: { ...process.env, PATH: path.join(delimiter) },
-    shell: process.platform === 'win32',
-  })
-  if (status !== 0)
-    throw new CommandError(
-      '`npm install` failed.',
-      `Fix the problem shown above, then run \`npm install\` in ${folder}.`,
-    )
 }

@@ -6,10 +6,9 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'n
 import { createRequire } from 'node:module'
 import { networkInterfaces, tmpdir } from 'node:os'
 import { join, relative } from 'node:path'
-import { pathToFileURL } from 'node:url'
 import { CommandError } from './command-error.ts'
 import type { ClassConfig } from './edge-classes.ts'
-import { OWN_PACKAGE } from './project.ts'
+import { OWN_PACKAGE } from './tools.ts'
 
 export const BUILT_EDGE = join(OWN_PACKAGE, 'dist', 'edge')
 
@@ -30,7 +29,7 @@ export const edgeConfig = (): EdgeConfig =>
   JSON.parse(readFileSync(join(BUILT_EDGE, 'all-features.json'), 'utf8')) as EdgeConfig
 
 export interface LocalEdgeOptions {
-  /** The application's folder. workerd is looked up in its `node_modules`. */
+  /** A folder from which workerd can be imported, such as that of wrangler. */
   readonly project: string
   readonly port: number
   /** Where Durable Objects are stored. */
@@ -92,26 +91,9 @@ function listeningPort(child: ChildProcess): Promise<number> {
   })
 }
 
-/** Finds workerd among the dependencies of the application, or those of its `wrangler`. */
-function workerdBinary(project: string): string {
-  let require = createRequire(pathToFileURL(join(project, 'package.json')))
-  for (const next of ['wrangler/package.json', 'miniflare', undefined]) {
-    try {
-      return (require('workerd') as { default: string }).default
-    } catch {
-      if (next === undefined) break
-      try {
-        require = createRequire(require.resolve(next))
-      } catch {
-        break
-      }
-    }
-  }
-  throw new CommandError(
-    'The local edge needs `wrangler`, which is not installed.',
-    'Run `npm install --save-dev wrangler`.',
-  )
-}
+/** The `workerd` package exports the path of its binary. */
+const workerdBinary = (folder: string): string =>
+  createRequire(join(folder, 'package.json'))('workerd').default
 
 function workerdConfig(folder: string, { port, stateFolder, vars }: LocalEdgeOptions): string {
   const { compatibility_date, compatibility_flags, durable_objects, vars: defaults } = edgeConfig()

@@ -5,6 +5,7 @@ import { createRequire } from 'node:module'
 import { basename, dirname, join, resolve, sep } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { CommandError } from './command-error.ts'
+import { toolFolder } from './tools.ts'
 
 const WRANGLER_CONFIGS = ['wrangler.json', 'wrangler.jsonc', 'wrangler.toml']
 const FUNCTIONS = ['functions.ts', 'functions.js']
@@ -20,8 +21,9 @@ export interface Vite {
     readonly resolvedUrls: { readonly local: readonly string[]; readonly network: readonly string[] } | null
     close(): Promise<void>
   }>
-  /** Passing `null` lets Vite's configuration decide what to build, as `vite build` does. */
-  createBuilder(options: object, isLegacy: null): Promise<{ buildApp(): Promise<void> }>
+  build(options: object): Promise<unknown>
+  /** Added in Vite 6. Passing `null` lets Vite's configuration decide what to build, as `vite build` does. */
+  createBuilder?(options: object, isLegacy: null): Promise<{ buildApp(): Promise<void> }>
   resolveConfig(
     options: object,
     command: string,
@@ -31,9 +33,6 @@ export interface Vite {
     readonly build: { readonly outDir: string }
   }>
 }
-
-/** The folder in which Waypost itself is installed. */
-export const OWN_PACKAGE = dirname(createRequire(import.meta.url).resolve('waypost/package.json'))
 
 export interface PackageJson {
   readonly name?: string
@@ -49,9 +48,6 @@ export function readPackageJson(folder: string): PackageJson | undefined {
   const path = join(folder, 'package.json')
   return existsSync(path) ? JSON.parse(readFileSync(path, 'utf8')) : undefined
 }
-
-/** Returns the version of the given package that Waypost's own tests use. */
-export const testedVersion = (name: string) => readPackageJson(OWN_PACKAGE)?.devDependencies?.[name]
 
 export class Project {
   readonly folder: string
@@ -112,7 +108,9 @@ export class Project {
   }
 
   async vite(): Promise<Vite> {
-    return import(pathToFileURL(this.resolve('vite')).href)
+    // Up to version 6, `require` resolves to a CommonJS build, which lacks most of the API.
+    const folder = dirname(this.resolve('vite/package.json'))
+    return import(pathToFileURL(join(folder, 'dist', 'node', 'index.js')).href)
   }
 
   async builtFolder(command: 'build' | 'serve'): Promise<string> {
@@ -137,18 +135,16 @@ export class Project {
     return path
   }
 
+  /** True if the application has installed this package. */
+  has(tool: string): boolean {
+    const folders = createRequire(join(this.folder, 'package.json')).resolve.paths(tool) ?? []
+    return folders.some((folder) => existsSync(join(folder, tool, 'package.json')))
+  }
+
+  /** Returns the path of a tool's module. The application's own version of the tool is used if it has one. */
   resolve(name: string): string {
-    const require = createRequire(join(this.folder, 'package.json'))
-    try {
-      return require.resolve(name)
-    } catch {
-      const [pkg = name] = name.split('/')
-      const tools = ['node', 'vite', 'wrangler'].map((tool) => `${tool}@${testedVersion(tool)}`)
-      throw new CommandError(
-        'Waypost needs these tools in your application.',
-        `Run \`npm install --save-dev ${tools.join(' ')}\`. The missing package is ${pkg}.`,
-      )
-    }
+    const [tool = name] = name.split('/')
+    return createRequire(join(this.has(tool) ? this.folder : toolFolder(tool), 'package.json')).resolve(name)
   }
 
   #find(names: readonly string[]): string | undefined {

@@ -113,7 +113,7 @@ function showHealth(health: Health): void {
   }
 }
 
-const LOCKED_OUT = 'The Try it and Doctor pages have no token, so the edge may refuse them.'
+const LOCKED_OUT = 'The Try it page has no token, so the edge may refuse it.'
 const ACCESS_NOTICES = {
   open: 'This edge is open: anyone can join its rooms. Set the TOKEN_SECRET secret to require tokens.',
   token: `This edge is closed: users need a token from your server. ${LOCKED_OUT}`,

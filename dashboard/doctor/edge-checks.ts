@@ -4,7 +4,8 @@ import type { Edge } from '../../client/core/edge/edge.ts'
 import type { Identity } from '../../client/core/identity/identity.ts'
 import { readChallenge } from '../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../protocol/core/admission/limits.ts'
-import { fromBase64url } from '../../protocol/core/base/encoding.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import { joinSubprotocols } from '../../protocol/core/room/upgrade-headers.ts'
 import {
@@ -32,6 +33,7 @@ interface Bootstrap {
   readonly challenge: string
   readonly iceServers: readonly IceServer[]
   readonly turn?: boolean
+  readonly access: string
 }
 
 export interface EdgeInfo extends Bootstrap {
@@ -174,7 +176,7 @@ export async function passFinding(
   edge: Edge,
   challenge: string,
 ): Promise<{ finding: Finding; pass?: string }> {
-  const { ok, warn, bad } = check('pass', 'Access')
+  const { ok, warn, bad } = check('pass', 'Admission')
   edge.setChallenge(challenge)
   const startedAtMs = performance.now()
   try {
@@ -190,7 +192,28 @@ export async function passFinding(
       'The proof of work takes longer on slow devices, and while the edge is busy. It is needed at most once an hour.'
     return { finding: ms < PROOF_OF_WORK_WARN_MS ? ok(what) : warn(what, advice), pass }
   } catch (error) {
-    const what = `Could not get access, so this browser cannot join rooms: ${(error as Error).message}.`
+    const what = `Could not get a pass, so this browser cannot join rooms: ${(error as Error).message}.`
     return { finding: bad(what, 'Try again. If the problem persists, tell the operator of the edge.') }
   }
+}
+
+/**
+ * Checks whether a closed edge lets this browser in, with a request that needs the same right as joining a room. Resolves to the finding,
+ * and to the credentials if the edge accepted them. An `authorize` hook may accept a cookie, so we also try without a token.
+ */
+export async function tokenFinding(
+  network: string,
+  pass: string,
+  token: string,
+): Promise<{ finding: Finding; credentials?: string }> {
+  const { ok, warn, bad } = check('token', 'Token')
+  const credentials = token === '' ? pass : `${pass}.${toBase64url(utf8(token))}`
+  const result = await requestJson('v1/turn', { network, token: credentials })
+  // A failure of the TURN service comes after the access check, and has its own finding.
+  if ('value' in result || result.failure.code.startsWith('turn-'))
+    return { finding: ok('The edge is closed, and lets this user in.'), credentials }
+  if (token !== '' || result.failure.code !== 'not-allowed')
+    return { finding: bad(result.failure.message, 'Get a new token from your application, and try again.') }
+  const advice = 'To check a user’s access and TURN as well, enter a token above.'
+  return { finding: warn('Not checked. The edge is closed, so it lets in only users with a token.', advice) }
 }

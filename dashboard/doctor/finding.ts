@@ -26,6 +26,8 @@ export function verdictOf(findings: readonly Finding[]): string {
     return 'This browser cannot connect, because the edge refuses it.'
   if (bad.some(({ id }) => id === 'edge' || id === 'socket' || id === 'pass'))
     return 'This browser cannot connect, because it cannot reach the edge.'
+  if (bad.some(({ id }) => id === 'token'))
+    return 'This browser reaches the edge, but the edge refuses the token.'
   if (bad.length > 0) return 'This browser connects, but has problems. See the details below.'
   if (warned > 0) return 'This browser connects. See the warnings below.'
   return 'This browser connects, and everything works.'

@@ -4,10 +4,17 @@ import { openParts } from '../../client/core/client-parts.ts'
 import { gather } from '../../client/core/webrtc/local-network.ts'
 import { DEFAULT_NETWORK as NETWORK } from '../../protocol/core/base/names.ts'
 import { type NatType, natOf } from '../../protocol/core/webrtc/paths/nat.ts'
-import { announce, button, make, panel, setText, type Tone } from '../dom.ts'
+import { announce, button, make, onSubmit, panel, setText, type Tone, VERBATIM } from '../dom.ts'
 import type { Page } from '../router.ts'
 import { cryptoFinding, policyFinding, storageFinding } from './device-checks.ts'
-import { clockFinding, edgeFinding, fetchEdgeInfo, passFinding, socketFinding } from './edge-checks.ts'
+import {
+  clockFinding,
+  edgeFinding,
+  fetchEdgeInfo,
+  passFinding,
+  socketFinding,
+  tokenFinding,
+} from './edge-checks.ts'
 import { type Finding, reportOf, type State, verdictOf } from './finding.ts'
 import { natFinding, turnFinding, UDP_UNKNOWN, udpFinding, webrtcFinding } from './webrtc-checks.ts'
 
@@ -21,6 +28,15 @@ const COPIED_FOR_MS = 2_000
 const verdict = make('p', { class: 'doctor-verdict', id: 'verdict' })
 const rerun = button('Run again', runChecks, { class: 'primary' })
 const copy = button('Copy report', copyReport)
+const token = make('input', { id: 'doctor-token', type: 'password', ...VERBATIM })
+const check = make('button', { type: 'submit' }, 'Check')
+/** Shown only on a closed edge. The token stays in this field, and is never part of the report. */
+const tokenForm = make(
+  'form',
+  { class: 'field', hidden: '' },
+  make('label', { for: 'doctor-token' }, 'A user’s token (optional)'),
+  make('span', { class: 'joined-input' }, token, check),
+)
 const list = make('ul', { class: 'findings', id: 'findings', 'aria-label': 'Results' })
 const report = make('pre', { id: 'report' })
 const details = make(
@@ -33,7 +49,14 @@ const details = make(
 export function open(container: HTMLElement): Page {
   const actions = make('div', { class: 'doctor-actions' }, rerun, copy)
   container.append(
-    panel({ id: 'doctor-panel', title: 'Doctor', class: 'doctor' }, verdict, actions, list, details),
+    panel(
+      { id: 'doctor-panel', title: 'Doctor', class: 'doctor' },
+      verdict,
+      actions,
+      onSubmit(tokenForm, runChecks),
+      list,
+      details,
+    ),
   )
   void runChecks()
   return { show() {}, hide() {} }
@@ -68,6 +91,13 @@ async function* checks(about: { version: string }): AsyncGenerator<Finding> {
     const { finding, pass } = await passFinding(parts.edges.current, info?.challenge ?? '')
     yield await socketFinding(NETWORK, parts.identity, pass)
     yield finding
+    let credentials = pass
+    if (info !== undefined && info.access !== 'open' && pass !== undefined) {
+      tokenForm.hidden = false
+      const checked = await tokenFinding(NETWORK, pass, token.value.trim())
+      credentials = checked.credentials
+      yield checked.finding
+    }
     const webrtc = webrtcFinding()
     yield webrtc
     let nat: NatType | undefined
@@ -80,7 +110,7 @@ async function* checks(about: { version: string }): AsyncGenerator<Finding> {
         yield udpFinding(nat, gathered)
         yield natFinding(nat, gathered)
       }
-      yield await turnFinding(NETWORK, info.turn === true, pass, nat)
+      yield await turnFinding(NETWORK, info.turn === true, credentials, nat)
     }
     yield clockFinding(info?.aheadMs)
     yield cryptoFinding(parts.suite.status)
@@ -94,8 +124,7 @@ async function* checks(about: { version: string }): AsyncGenerator<Finding> {
 
 async function runChecks(): Promise<void> {
   const setBusy = (isBusy: boolean) => {
-    rerun.disabled = isBusy
-    copy.disabled = isBusy
+    for (const control of [rerun, copy, check]) control.disabled = isBusy
     list.setAttribute('aria-busy', `${isBusy}`)
   }
   setBusy(true)

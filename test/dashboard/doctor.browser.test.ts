@@ -4,7 +4,8 @@
 // @module-tag slow
 
 import type { Page } from 'playwright-core'
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { createToken } from '../../client/token.ts'
 import { TestBrowser } from '../support/browser.ts'
 import type { LocalEdge } from '../support/local-edge.ts'
 import { type Mapping, StunServer } from '../support/stun-server.ts'
@@ -238,6 +239,35 @@ describe('doctor', () => {
     await done(page)
     const { state, text } = await finding(page, 'turn')
     expect([state, text]).toEqual(['bad', expect.stringContaining(error.message)])
+  })
+})
+
+describe('doctor on a closed edge', () => {
+  it('does not blame the network for a refusal, and checks a token', async () => {
+    const TOKEN_SECRET = 'a-secret-of-at-least-thirty-two-characters'
+    const closed = await startEdgeWithDashboard({ ICE_SERVERS: '[]', TOKEN_SECRET })
+    onTestFinished(() => closed.stop())
+    const page = await newPage()
+    await page.goto(`${closed.url}/#doctor`)
+    await done(page)
+    expect(await finding(page, 'socket')).toMatchObject({ state: 'ok' })
+    expect(await finding(page, 'token')).toMatchObject({ state: 'warn' })
+    expect(await page.locator('#verdict').textContent()).toMatch(/^This browser connects/)
+
+    const check = async (token: string) => {
+      await page.getByLabel('A user’s token').fill(token)
+      await page.keyboard.press('Enter')
+      await done(page)
+      return finding(page, 'token')
+    }
+    expect(await check('not-a-token')).toMatchObject({
+      state: 'bad',
+      text: expect.stringContaining('invalid token'),
+    })
+    expect(await page.locator('#verdict').textContent()).toContain('refuses the token')
+    const token = await createToken(TOKEN_SECRET, { userId: 'ada', rooms: ['team-*'] })
+    expect(await check(token)).toMatchObject({ state: 'ok' })
+    expect(await page.locator('#report').textContent()).not.toContain(token)
   })
 })
 

@@ -1,8 +1,9 @@
 // Tests what `npx waypost doctor` reports about edges and networks.
 
-import { afterAll, beforeAll, expect, it, vi } from 'vitest'
-import { doctor } from '../../cli/doctor.ts'
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
+import { doctor, type Venue } from '../../cli/doctor.ts'
 import { natKind, stunServers } from '../../cli/stun.ts'
+import { createToken } from '../../client/token.ts'
 import { freePort, LocalEdge } from '../support/local-edge.ts'
 import { type Mapping, StunServer } from '../support/stun-server.ts'
 import { findTurnServer, TURN_SECRET, TurnServer } from '../support/turn-server.ts'
@@ -23,13 +24,13 @@ afterAll(async () => {
 })
 
 /** Returns what the doctor prints. */
-async function examine(url: string): Promise<string> {
+async function examine(url: string, venue?: Venue): Promise<string> {
   let output = ''
   const write = vi.spyOn(process.stdout, 'write').mockImplementation((text) => {
     output += text
     return true
   })
-  await doctor(url).finally(() => write.mockRestore())
+  await doctor(url, venue).finally(() => write.mockRestore())
   return output
 }
 
@@ -55,6 +56,25 @@ it.skipIf(lacking !== '')(`the doctor tests the credentials of a TURN server${la
   } finally {
     await server.stop()
   }
+})
+
+it('the doctor works on a closed edge, and never blames the network for a refusal', async () => {
+  const TOKEN_SECRET = 'a-secret-of-at-least-thirty-two-characters'
+  await edge.restart({ TOKEN_SECRET, ICE_SERVERS: '[]' })
+  onTestFinished(() => void vi.unstubAllEnvs())
+  const withoutToken = await examine(edge.url)
+  expect(withoutToken).toContain('The edge is reachable from here, but messages and TURN were not tested')
+  expect(withoutToken).toContain('WAYPOST_TOKEN')
+
+  vi.stubEnv('TOKEN_SECRET', TOKEN_SECRET)
+  expect(await examine(edge.url)).toContain('Peers can connect from here.')
+
+  vi.stubEnv('WAYPOST_TOKEN', await createToken(TOKEN_SECRET, { userId: 'ada', rooms: ['team-*'] }))
+  await expect(examine(edge.url)).rejects.toMatchObject({
+    message: expect.stringContaining('refuses the token'),
+    hint: expect.stringContaining('--room'),
+  })
+  expect(await examine(edge.url, { room: 'team-doctor' })).toContain('Peers can connect from here.')
 })
 
 it('the doctor explains how to start an edge if none is running locally', async () => {

@@ -3,17 +3,18 @@
 // @module-tag slow
 
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { appendFileSync, cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
 import { type Browser, chromium, type Page } from 'playwright-core'
-import { afterAll, beforeAll, expect, inject, it } from 'vitest'
+import { afterAll, beforeAll, expect, inject, it, onTestFinished } from 'vitest'
 import { findBrowser } from '../../scripts/find-browser.mjs'
 
 /** Installing takes half a minute of CPU time, which can mean several minutes on a busy machine. */
 const TIMEOUT_MS = 480_000
 
 const app = mkdtempSync(join(tmpdir(), 'waypost-first-app-'))
+const cache = mkdtempSync(join(tmpdir(), 'waypost-tools-'))
 /** The search path omits this repository's tools, because a new user would not have them. */
 const PATH = (process.env.PATH ?? '').split(delimiter).filter((entry) => !entry.includes('node_modules'))
 const env = {
@@ -21,6 +22,7 @@ const env = {
   PATH: PATH.join(delimiter),
   CLOUDFLARE_CF_FETCH_ENABLED: 'false',
   WRANGLER_LOG: 'log',
+  XDG_CACHE_HOME: cache,
 }
 
 const run = (command: string, ...args: string[]) =>
@@ -39,7 +41,7 @@ beforeAll(async () => {
 }, TIMEOUT_MS)
 afterAll(async () => {
   await browser?.close()
-  rmSync(app, { recursive: true, force: true })
+  for (const folder of [app, cache]) rmSync(folder, { recursive: true, force: true })
 })
 
 it(
@@ -126,6 +128,28 @@ it(
   TIMEOUT_MS,
 )
 
+it(
+  'an existing application with an old Vite runs and deploys at the first try, and keeps its package.json',
+  async () => {
+    const cwd = mkdtempSync(join(tmpdir(), 'waypost-existing-app-'))
+    onTestFinished(() => rmSync(cwd, { recursive: true, force: true }))
+    const options = { cwd, env, encoding: 'utf8' } as const
+    writeFileSync(join(cwd, 'package.json'), '{ "name": "existing", "type": "module" }')
+    execFileSync('npm', ['install', 'vite@5.4.21', inject('packed').tarball], options)
+    cpSync(join(cwd, 'node_modules', 'waypost', 'examples', 'chat'), cwd, { recursive: true })
+    // The example uses top-level await, which Vite 5 does not allow by default.
+    writeFileSync(join(cwd, 'vite.config.js'), "export default { build: { target: 'es2022' } }")
+    const before = readFileSync(join(cwd, 'package.json'), 'utf8')
+    await withApp(chat, cwd)
+    appendFileSync(join(cwd, '.dev.vars'), 'MY_SECRET=only-on-this-machine\n')
+    const output = execFileSync('npx', ['waypost', 'deploy', '--dry-run'], options)
+    expect(output).toContain('--dry-run: exiting now')
+    expect(output).toContain('does not upload .dev.vars, which sets MY_SECRET')
+    expect(readFileSync(join(cwd, 'package.json'), 'utf8')).toBe(before)
+  },
+  TIMEOUT_MS,
+)
+
 /** Vite bundles the package when the first page loads. That takes more than the usual 30 s on a busy machine. */
 async function newPage(): Promise<Page> {
   const page = await browser.newPage()
@@ -133,8 +157,8 @@ async function newPage(): Promise<Page> {
   return page
 }
 
-async function withApp(use: (url: string) => Promise<void>): Promise<void> {
-  const dev = spawn('npx', ['waypost', 'dev'], { cwd: app, env, stdio: ['ignore', 'pipe', 'inherit'] })
+async function withApp(use: (url: string) => Promise<void>, cwd = app): Promise<void> {
+  const dev = spawn('npx', ['waypost', 'dev'], { cwd, env, stdio: ['ignore', 'pipe', 'inherit'] })
   const ended = new Promise((resolve) => dev.once('exit', resolve))
   try {
     await use(await printedUrl(dev))

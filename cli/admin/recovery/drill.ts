@@ -59,12 +59,12 @@ class DrillData {
     const { access } = await withRetries<{ access: string }>(this.#edge, () =>
       fetch(new URL('v1/bootstrap', this.#edge)),
     )
-    if (access !== 'open' && !process.env.TOKEN_SECRET)
+    const options = { network, relayOnly: true, ...tokenFor(this.#edge, network) }
+    if (access !== 'open' && options.token === undefined)
       throw new CommandError(
         'This edge is closed, and a drill writes as a user.',
         'Set TOKEN_SECRET in the environment.',
       )
-    const options = { network, relayOnly: true, ...tokenFor(network) }
     while (this.#mailboxes.length < MAILBOXES) {
       const client = await connect(this.#edge.href, options)
       this.#clients.push(client)
