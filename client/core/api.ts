@@ -71,7 +71,8 @@ export interface ConnectOptions extends CallOptions {
     | { readonly name: string; readonly passphrase?: string; readonly secret?: IdentitySecret }
   /**
    * Returns a token from your server, which a closed edge requires. The client calls this function for each new socket, and when a token
-   * has expired. `room` is undefined for mail, documents, the DHT and TURN credentials.
+   * has expired. It passes the name of the `room` or the id of the shared `document` that the token is for. Both are undefined for mail,
+   * the list of documents, the DHT and TURN credentials.
    *
    * Return the token, or the `Response` whose body is the token. If the function throws, hangs or returns an error status, the client tries
    * again with backoff. To refuse the user permanently, return a response with status 401 or 403, or throw a `WaypostError` with the code
@@ -80,7 +81,7 @@ export interface ConnectOptions extends CallOptions {
    * @example
    * const waypost = await connect('/edge', { token: () => fetch('/api/token') })
    */
-  token?(room?: string): string | Response | Promise<string | Response>
+  token?(room?: string, document?: string): string | Response | Promise<string | Response>
   /** Never connect directly, so that peers do not learn this device's address. Default: false. */
   readonly relayOnly?: boolean
   /** Use these STUN and TURN servers instead of the edge's. */

@@ -30,6 +30,8 @@ export interface DocumentOptions extends CallOptions {
 
 /** `error` says why the document cannot sync or save. docs/guides/documents.md explains how to handle each code. */
 export interface SharedDocument extends Handle<DocumentEvents> {
+  /** Identifies the document for all members. Tokens and the `authorize` hook name documents by this id. */
+  readonly id: string
   readonly doc: Doc
   /** The Yjs awareness instance, which editor bindings use for cursors, names and colours. */
   readonly awareness: Awareness

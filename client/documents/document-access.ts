@@ -6,7 +6,7 @@ import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { deriveDocumentKey, memberKeys, passwordSeed } from '../../protocol/documents/crypto/keys.ts'
-import { documentId } from '../../protocol/documents/crypto/signatures.ts'
+import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
 import type { FeatureHost } from '../core/index.ts'
 import type { DocumentAccess } from './membership.ts'
 
@@ -41,7 +41,7 @@ export function parseUrl(text: string): DocumentUrl | undefined {
  * Derives a private document's id and keys from a label. Every device of the identity gets the same result, even offline.
  */
 export async function privateAccess(host: FeatureHost, label: string): Promise<DocumentAccess> {
-  const salt = await host.secret(label)
+  const salt = label === 'catalogue' ? CATALOGUE_SALT : await host.secret(label)
   const id = await documentId(host.suite.hash, host.self.bytes, salt)
   return { ...(await urlAccess(host, { id })), creation: { salt, role: 'admin' } }
 }

@@ -5,7 +5,7 @@
 // On a closed edge, a peer may also leave because its access was revoked. On such an edge, a departed peer therefore counts as a member
 // only while we are disconnected from the room ourselves, and so cannot know why the peer left.
 
-import { MEMBERS_PREFIX } from '../../protocol/core/base/names.ts'
+import { DOCUMENT_SCOPE } from '../../protocol/core/base/names.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { openHolder } from '../connections/index.ts'
@@ -18,7 +18,7 @@ const LINKS_MAX = 3
 /** Resolves to a function that leaves the room. */
 export async function joinMemberRoom(
   waypost: Waypost,
-  { membership, log }: Replica,
+  { membership, log, id: documentId }: Replica,
   name: string,
   changed: (endpoint: Endpoint, isMember: boolean) => void,
 ): Promise<() => void> {
@@ -42,7 +42,7 @@ export async function joinMemberRoom(
     leastUseful: ([oldest]) => oldest,
   })
   const room: SelectiveRoom = links.joinRoom({
-    name: MEMBERS_PREFIX + name,
+    name: `${DOCUMENT_SCOPE}${documentId}/${name}`,
     metadata: NO_BYTES,
     joinTimeoutMs: Number.POSITIVE_INFINITY,
     accept: async (member) => {

@@ -17,6 +17,7 @@ import {
   encodeLogEntry,
   encodeMemberRecord,
   type LogEntry,
+  type MemberRecord,
   ROLES,
   ZERO_HASH,
 } from '../../protocol/documents/entry.ts'
@@ -171,18 +172,30 @@ export class Membership {
   async invite(guest: MemberKeys, role: DocumentRole, nowMs: number): Promise<LogEntry | undefined> {
     if (this.roster.slots.some(({ id }) => equalBytes(id, guest.id))) return undefined
     const keys = this.#adminKeys()
-    if (this.roster.active.length >= DOCUMENT_MEMBERS_MAX)
-      throw new WaypostError(
-        'too-large',
-        `a document can have at most ${DOCUMENT_MEMBERS_MAX} members and open invitations`,
-        {
-          hint: 'Remove a member or cancel an invitation first.',
-        },
-      )
+    this.#checkCapacity()
     const record = await memberRecord(this.#suite, guest)
     const to = new Writer().u8(ROLES.indexOf(role)).bytes(encodeMemberRecord(record))
     to.u32(Math.floor(nowMs / 1_000)).bytes(await keys.envelopeFor({ ...record, role }))
     return this.sign('invite', to.done())
+  }
+
+  /** Adds an identity by its published keys, or changes its role if it is already a member. */
+  async addMember(
+    identity: Omit<MemberRecord, 'accessHash'>,
+    role: DocumentRole,
+  ): Promise<LogEntry | undefined> {
+    const keys = this.#adminKeys()
+    const before = this.roster.find(identity.id)
+    if (before?.role === role) return undefined
+    if (before === this.slot) throw new WaypostError('not-allowed', 'an admin cannot change their own role')
+    if (before === undefined) this.#checkCapacity()
+    // A new member has no access key. The hash is random, because the roster refuses one that another member already has.
+    const record = before ?? { ...identity, accessHash: this.#suite.random(SIZES.hash) }
+    const envelope = await keys.envelopeFor({ ...record, role })
+    return this.sign(
+      'add',
+      concat([Uint8Array.of(ROLES.indexOf(role)), encodeMemberRecord(record), envelope]),
+    )
   }
 
   async join(): Promise<LogEntry | undefined> {
@@ -210,7 +223,7 @@ export class Membership {
 
   /**
    * Removes a member or an invitation and rotates the keys. Without an id, it removes no member, and rotates the keys only if a member
-   * has left and this client is an admin.
+   * has left or been demoted, and this client is an admin.
    */
   async remove(id: Uint8Array | undefined, nowMs: number): Promise<LogEntry | undefined> {
     const { roster } = this
@@ -238,6 +251,12 @@ export class Membership {
     to.bytes(await keys.seal('previous key', old.readKey))
     to.bytes(concat(await Promise.all(staying.map((slot) => keys.envelopeFor(slot)))))
     return this.sign('remove', to.done())
+  }
+
+  #checkCapacity(): void {
+    if (this.roster.active.length < DOCUMENT_MEMBERS_MAX) return
+    const problem = `a document can have at most ${DOCUMENT_MEMBERS_MAX} members and open invitations`
+    throw new WaypostError('too-large', problem, { hint: 'Remove a member or cancel an invitation first.' })
   }
 
   #adminKeys(): EpochKeys {

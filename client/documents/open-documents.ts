@@ -3,9 +3,11 @@
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { DOCUMENT_SCOPE } from '../../protocol/core/base/names.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import type { SocketEnd } from '../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
+import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import { parseDocumentFrame, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
 import {
   type CallOptions,
@@ -28,9 +30,15 @@ const DOCUMENT_PING_MS = 10_000
 /** If the socket ends for one of these reasons, the client tries again later. */
 const TEMPORARY: readonly SocketEnd[] = ['room-full', 'superseded', 'pass-refused']
 
-function openLogSocket(edge: EdgeAccess, id: string, listener: SocketListener): LogSocket {
+function openLogSocket(
+  edge: EdgeAccess,
+  id: string,
+  scope: string | undefined,
+  listener: SocketListener,
+): LogSocket {
   const socket = edge.createSocket({
     path: `v1/documents/${id}`,
+    scope,
     subprotocols: (pass) => [
       SUBPROTOCOL,
       READ_SUBPROTOCOL_PREFIX + toBase64url(listener.connecting()),
@@ -124,6 +132,7 @@ export class OpenDocuments {
   load(access: DocumentAccess, options: ReplicaOptions): Promise<Replica> {
     const { suite, storage, dropped } = this.host
     const name = toBase64url(access.id)
+    const scope = access.creation?.salt === CATALOGUE_SALT ? undefined : DOCUMENT_SCOPE + name
     const ports = {
       suite,
       storage,
@@ -132,7 +141,7 @@ export class OpenDocuments {
       dateMs: wallClockMs,
       random: Math.random,
       freeStorage: () => this.#freeStorage(name),
-      connect: (listener: SocketListener) => openLogSocket(this.edge, name, listener),
+      connect: (listener: SocketListener) => openLogSocket(this.edge, name, scope, listener),
       // A malicious edit can make an observer throw, which must not crash a Node process.
       // biome-ignore lint/suspicious/noConsole: Node has no reportError
       failed: (error: unknown) => (globalThis.reportError ?? console.error)(error),
@@ -203,7 +212,7 @@ export class OpenDocuments {
 async function join(document: SyncedDocument, limits?: CallOptions): Promise<void> {
   const isRefused = () => ['removed', 'refused', 'unverified'].includes(document.problem ?? '')
   await document.until('openDocument', () => document.synced || isRefused(), limits)
-  if (document.problem === 'refused' || document.problem === 'quota') throw document.error
+  if (document.error && ['refused', 'quota'].includes(document.problem ?? '')) throw document.error
   if (document.role === undefined)
     throw new WaypostError(
       'not-allowed',

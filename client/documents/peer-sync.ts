@@ -140,7 +140,7 @@ export class PeerSync {
   }
 
   #mayBring(peer: SyncPeer, entry: LogEntry): boolean {
-    if (entry.kind === 'invite') return !((peer.denied() ?? ~0) & DENIED.send)
+    if (entry.kind === 'invite' || entry.kind === 'add') return !((peer.denied() ?? ~0) & DENIED.send)
     const invitation = this.#options.membership.roster.signerOf(entry)?.invitation
     if (invitation === undefined || this.#roleOf(peer) === 'admin') return true
     return this.#options.dateMs() <= invitation.atSeconds * 1_000 + INVITATION_LIFETIME_MS

@@ -39,6 +39,8 @@ export interface ReplicaOptions {
 }
 
 export class Replica {
+  /** The document's id as text. */
+  readonly id: string
   readonly doc: Y.Doc
   readonly device: DeviceLog
   readonly membership: Membership
@@ -73,10 +75,11 @@ export class Replica {
     const membership = new Membership(suite, access, device)
     await membership.load(roster, access.creation)
     if (updates.length === 0 && options.initial) Y.applyUpdate(options.doc, await options.initial())
-    return new Replica(ports, membership, device, options, updates)
+    return new Replica(toBase64url(access.id), ports, membership, device, options, updates)
   }
 
   private constructor(
+    id: string,
     ports: ReplicaPorts,
     membership: Membership,
     device: DeviceLog,
@@ -84,6 +87,7 @@ export class Replica {
     updates: Uint8Array[],
   ) {
     const { time } = ports
+    this.id = id
     this.doc = doc
     this.device = device
     this.membership = membership

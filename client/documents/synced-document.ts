@@ -27,6 +27,7 @@ import type { Replica } from './replica.ts'
 const CLOSE_FLUSH_MS = 1_000
 
 export class SyncedDocument implements SharedDocument {
+  readonly id: string
   readonly doc: Doc
   readonly awareness: Awareness
   readonly url: string
@@ -47,6 +48,7 @@ export class SyncedDocument implements SharedDocument {
   #hasLateEdit = false
 
   constructor(host: FeatureHost, id: Uint8Array, replica: Replica, closed: () => void) {
+    this.id = replica.id
     this.doc = replica.doc
     this.awareness = replica.presence.awareness
     this.url = formatUrl({ id })

@@ -90,9 +90,14 @@ export class DocumentLog extends SocketObject<LogSettings> {
    * Handles POST /v1/documents/sync. Resolves to false if a `read` with this payload would return nothing
    * new.
    */
-  async hasChanges(payload: Uint8Array, isOpenEdge: boolean, payer?: Payer): Promise<boolean> {
+  async hasChanges(
+    payload: Uint8Array,
+    peer: Uint8Array,
+    isOpenEdge: boolean,
+    payer?: Payer,
+  ): Promise<boolean> {
     const request = parseRead(payload)
-    const slot = await this.#server.slotOf(request.accessKey)
+    const slot = await this.#server.slotOf(request.accessKey, peer)
     if (typeof slot !== 'object') return slot === undefined
     const { log } = this.#server
     this.#isOpenEdge = isOpenEdge
@@ -198,6 +203,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
     const client: LogClient = {
       record,
       payer,
+      peer: () => fromBase64url(this.sockets.tagsOf(socket).peer ?? ''),
       denied: () => this.sockets.leaseOf(socket)?.denied ?? 0,
       send: (frame) => void this.sockets.send(socket, frame),
       pay: (amount) => this.#budget.pay(payer(), { ...amount, retentionDays: RETENTION_DAYS_MAX }),

@@ -5,6 +5,7 @@
 // the rules.
 
 import { equalBytes, Reader, WireError } from '../../protocol/core/base/bytes.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { type Amount, NOTHING } from '../../protocol/core/edge/budget/machine.ts'
@@ -61,6 +62,8 @@ export interface LogClient {
   /** Charges a write to the client's storage budget. Rejects if the budget is used up. */
   pay?(amount: Amount): Promise<void>
   payer?(): Payer
+  /** The peer id that the socket's pass proves. */
+  peer?(): Uint8Array | undefined
   /** Credits the storage budget with the bytes that a checkpoint has freed. */
   release?(bytes: number): void
 }
@@ -127,12 +130,18 @@ export class LogServer {
     this.#endPresence(client)
   }
 
-  /** Finds the member or invitation that an access key belongs to. */
-  async slotOf(accessKey: Uint8Array): Promise<RosterSlot | 'removed' | undefined> {
+  /** Finds the member or invitation that an access key belongs to, or the slot that an admin has added for the caller's peer id. */
+  async slotOf(
+    accessKey: Uint8Array,
+    peer: Uint8Array = NO_BYTES,
+  ): Promise<RosterSlot | 'removed' | undefined> {
     const hash = await this.#options.suite.hash.sha256(accessKey)
-    const slot = this.log.roster.slots.findLast(({ accessHash }) => equalBytes(accessHash, hash))
-    if (slot === undefined) return undefined
-    return slot.until <= this.log.roster.version || this.#hasExpired(slot) ? 'removed' : slot
+    const { slots, version } = this.log.roster
+    const own = slots.filter(
+      (slot) => equalBytes(slot.accessHash, hash) || (slot.isAdded && equalBytes(slot.id, peer)),
+    )
+    if (own.length === 0) return undefined
+    return own.findLast((slot) => slot.until > version && !this.#hasExpired(slot)) ?? 'removed'
   }
 
   async #request(client: LogClient, { kind, number, payload }: DocumentFrame): Promise<void> {
@@ -163,7 +172,7 @@ export class LogServer {
   }
 
   async #read(client: LogClient, request: ReadRequest): Promise<void> {
-    const slot = await this.slotOf(request.accessKey)
+    const slot = await this.slotOf(request.accessKey, client.peer?.())
     const { record } = client
     if (!this.clients.has(client)) return
     if (typeof slot !== 'object') return this.#deny(client, slot === 'removed')
@@ -263,8 +272,8 @@ export class LogServer {
       this.#pausedUntilMs = nowMs() + REMOVAL_PAUSE_MS
       return 'stale'
     }
-    // Only `create` and `invite` entries are refused when the log is full, so a writer cannot block its own removal by filling the log.
-    const isOptional = kind === 'create' || kind === 'invite'
+    // Only `create`, `invite` and `add` entries are refused when the log is full, so a writer cannot block its own removal by filling the log.
+    const isOptional = kind === 'create' || kind === 'invite' || kind === 'add'
     if (isOptional && client.denied() & DENIED.send) return 'not-allowed'
     if ((isOptional ? log.bytes : log.rosterBytes / 2) + sizeOfEntry(entry) > bytesMax) return 'over-quota'
     await client.pay?.(costOf(entry, [], kind === 'create' ? NEW_DOCUMENT_COST : NOTHING))
@@ -273,7 +282,7 @@ export class LogServer {
     for (const other of this.clients) {
       const ended = change.ended?.find(({ number }) => number === other.record.slot)
       if (ended === undefined || ended.invitation !== undefined) continue
-      // A member that rejoins with a higher role keeps its sockets.
+      // A member whose role changes keeps its sockets.
       other.record.slot = log.roster.find(ended.id)?.number
       if (other.record.slot === undefined) this.#deny(other, true)
       else other.save()

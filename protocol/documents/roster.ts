@@ -1,6 +1,6 @@
 // The members of a document, and the rules for what each may sign.
 //
-// The roster is a hash chain of signed entries. Every creation, invitation and join adds a slot, and every
+// The roster is a hash chain of signed entries. Every creation, invitation, join and addition adds a slot, and every
 // removal starts a new epoch with new keys. The edge and the client both use this class, so they reach the
 // same decisions. It does not check signatures; crypto/signatures.ts does.
 
@@ -40,6 +40,13 @@ export interface RosterSlot extends MemberRecord {
   until: number
   /** Set if the slot is an invitation. `atSeconds` comes from the inviting admin's clock. */
   readonly invitation?: { readonly by: number; readonly atSeconds: number }
+  /**
+   * True if an admin added this member directly. The admin cannot know the member's keys for this document, so the slot has the identity's
+   * published sealing key, and the edge admits the member by its pass instead of an access key.
+   */
+  readonly isAdded?: boolean
+  /** True if this slot replaced one with a higher role. */
+  readonly isDemoted?: boolean
   /**
    * The latest keys encrypted for this slot. The creator has none at first, because it derives the initial
    * keys.
@@ -90,9 +97,11 @@ export class DocumentRoster {
     return this.active.filter(({ invitation }) => invitation === undefined)
   }
 
-  /** True if a member has left since the keys were last rotated, and so still knows the current keys. */
+  /** True if a member has left or been demoted since the keys were last rotated, and so knows keys that it must no longer have. */
   get needsNewKeys(): boolean {
-    return this.entries.slice(this.epochs.at(-1)?.since).some(({ kind }) => kind === 'leave')
+    const since = this.epochs.at(-1)?.since ?? 0
+    const hasDemotion = this.slots.some((slot) => slot.isDemoted && slot.since > since)
+    return hasDemotion || this.entries.slice(since).some(({ kind }) => kind === 'leave')
   }
 
   hashAt(version: number): Uint8Array {
@@ -195,6 +204,7 @@ export class DocumentRoster {
       return signer.number > 0 || signer.role === 'admin' ? { ended: [signer] } : undefined
     if (signer.role !== 'admin') return undefined
     if (kind === 'invite') return this.#invite(signer, from)
+    if (kind === 'add') return this.#add(signer, from)
     return kind === 'remove' ? this.#remove(signer, from) : undefined
   }
 
@@ -207,6 +217,16 @@ export class DocumentRoster {
     }
     const isFull = this.active.length >= DOCUMENT_MEMBERS_MAX || this.slots.length >= 2 * INVITATIONS_MAX
     return isFull || this.find(added.id) ? undefined : { added }
+  }
+
+  /** Adds a member, or changes the role of a member other than the signer. */
+  #add(signer: RosterSlot, from: Reader): RosterChange | undefined {
+    const added = { role: readRole(from), ...readMemberRecord(from), envelope: this.#envelope(from) }
+    const before = this.find(added.id)
+    if (before === signer || before?.invitation || this.slots.length >= 2 * INVITATIONS_MAX) return undefined
+    if (before === undefined && this.active.length >= DOCUMENT_MEMBERS_MAX) return undefined
+    const isDemoted = before !== undefined && ROLES.indexOf(added.role) < ROLES.indexOf(before.role)
+    return { added: { ...added, isAdded: true, isDemoted }, ended: before ? [before] : [] }
   }
 
   /** A member may join again to get a higher role. */

@@ -6,6 +6,7 @@ import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { connect, type NodeOptions } from '../../client/node.ts'
+import { type Access, createToken } from '../../client/token.ts'
 import { newRoom } from '../support/clients.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -113,6 +114,38 @@ it('on a closed edge, peers ignore a writer that hides its token rights by not j
   await Promise.all(sent.mock.results.map(({ value }) => value))
   await takeTurns(teacher, author, teacher)
   expect([text(teacher), text(pupil)]).toEqual(['12', 'NO '])
+})
+
+it('peers enforce a token that makes one document read-only, and stop syncing with a member whose token no longer covers it', async () => {
+  let isRevoked = false
+  const restricted = (accessTo: (document: string) => Access) => ({
+    token: (_room?: string, document?: string) =>
+      createToken(TOKEN_SECRET, document ? accessTo(document) : {}),
+  })
+  const edge = await LocalEdge.start({ vars: { TOKEN_SECRET, ACCESS_LEASE_MS: 2_000 } })
+  onTestFinished(() => edge.stop())
+  const { proxy, name, peers } = await classroom(
+    edge,
+    withAccess({}),
+    withAccess({}),
+    restricted((id) => ({ readOnly: [id] })),
+    restricted((id) => ({ documents: isRevoked ? [] : [id], expiresAt: new Date(Date.now() + 2_000) })),
+  )
+  const met = meeting(...peers)
+  const open = (peer: Waypost) => openDocument(peer, name, { password })
+  const teacher = await open(peers[0])
+  await synced(teacher)
+  const [author, reader, revoked] = await Promise.all([open(peers[1]), open(peers[2]), open(peers[3])])
+  await met
+  const room = vi.mocked(hostOf(peers[0], 'documents').links.joinRoom).mock.results[0]?.value
+  isRevoked = true
+  await expect.poll(() => revoked.error?.code).toBe('not-allowed')
+  await expect.poll(() => room.endpointOf(peers[3].id)).toBeUndefined()
+  await loseEdge(proxy, teacher, author, reader)
+  body(reader).insert(0, 'READER ')
+  body(revoked).insert(0, 'REVOKED ')
+  await takeTurns(teacher, author, reader)
+  expect([text(teacher), text(revoked)]).toEqual(['12', 'REVOKED '])
 })
 
 it('a password-protected document syncs between its members, and sends nothing to a stranger in the same room', async () => {

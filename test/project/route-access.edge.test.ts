@@ -280,7 +280,7 @@ it.each<readonly [Access, number, number]>([
 
 it.each([
   ['waypost/group/a', 'join', 'dht'],
-  ['waypost/members/a', 'join', 'dht'],
+  ['waypost/document:a/b', 'join', 'dht'],
   ['waypost/mesh', 'dht', 'join'],
   ['waypost/agreement', 'dht', 'join'],
 ] as const)(

@@ -2,10 +2,12 @@
 // changed.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { DOCUMENT_SCOPE } from '../../protocol/core/base/names.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { PAYERS } from '../../protocol/core/edge/budget/limits.ts'
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
+import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
 import {
   DOCUMENT_HEADERS,
   READ_SUBPROTOCOL_PREFIX,
@@ -18,6 +20,8 @@ import {
   SYNC_DOCUMENTS_MAX,
   SYNC_RATE,
 } from '../../protocol/documents/limits.ts'
+import { allowedAccess, splitCredentials } from '../core/access/authorization.ts'
+import { passCheck } from '../core/admission-context.ts'
 import { payerOf } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
 import { refuse, refuseUpgrade } from '../core/refusal.ts'
@@ -25,7 +29,7 @@ import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import * as s from '../core/schema.ts'
 
 interface LogStub extends RoomStub {
-  hasChanges(read: Uint8Array, isOpenEdge: boolean, payer: Payer): Promise<boolean>
+  hasChanges(read: Uint8Array, peer: Uint8Array, isOpenEdge: boolean, payer: Payer): Promise<boolean>
 }
 
 interface Bindings extends Env {
@@ -45,7 +49,7 @@ export const documents: EdgeFeature = {
   routes: {
     ...socketRoute('/v1/documents/:id', {
       summary: 'Open the socket of a shared document',
-      access: { right: 'join' },
+      access: { right: 'join', scope: scopeOf },
       description: 'The pass and the first frame are subprotocols: see protocol/documents/README.md.',
       path,
       query,
@@ -71,16 +75,30 @@ function logOf(c: EdgeContext, id = c.req.param('id')): LogStub {
   return (c.env as Bindings).DOCUMENT_LOGS.getByName(`${c.get('network')}/${id}`)
 }
 
+/** Every user may open their own catalogue, so it needs no scope. */
+async function scopeOf(c: EdgeContext, peer: Uint8Array): Promise<string | undefined> {
+  const catalogue = await documentId((await passCheck(c.env)).hash, peer, CATALOGUE_SALT)
+  return c.req.param('id') === toBase64url(catalogue) ? undefined : DOCUMENT_SCOPE + c.req.param('id')
+}
+
+/**
+ * A document that the caller may not open is reported as changed, which reveals nothing about it. The client then tries to open its socket,
+ * with a token that it has requested for that document.
+ */
 async function findChanged(c: EdgeContext): Promise<Response> {
   const body = c.get('bytes')
   if (body.length % SYNC_ITEM_BYTES !== 0)
     return refuse(c, 400, 'malformed', `the body must have ${SYNC_ITEM_BYTES} bytes for each document`)
   const payer = await payerOf(c)
-  const results = Array.from({ length: body.length / SYNC_ITEM_BYTES }, (_, index) => {
+  const lease = c.get('lease')
+  const { token } = splitCredentials(c.req.header('Authorization') ?? '')
+  const results = Array.from({ length: body.length / SYNC_ITEM_BYTES }, async (_, index) => {
     if (payer !== undefined && !syncBuckets.take(`${payer}`, SYNC_RATE, Date.now()).ok) return true
     const item = body.subarray(index * SYNC_ITEM_BYTES, (index + 1) * SYNC_ITEM_BYTES)
-    const log = logOf(c, toBase64url(item.subarray(0, SIZES.hash)))
-    return log.hasChanges(item.slice(SIZES.hash), c.get('lease') === undefined, payer)
+    const document = toBase64url(item.subarray(0, SIZES.hash))
+    const need = { network: c.get('network'), document, right: 'join' } as const
+    if (lease && typeof (await allowedAccess(c, lease.peer, token, need)) === 'string') return true
+    return logOf(c, document).hasChanges(item.slice(SIZES.hash), c.get('pass').subject, !lease, payer)
   })
   return c.json(await Promise.all(results))
 }

@@ -41,6 +41,8 @@ export interface EdgeSocketOptions {
   readonly path: string
   /** The room or topic that the socket joins, if any. The token is requested for this name. */
   readonly room?: string | undefined
+  /** True if the route has no join frame, and so cannot issue a first pass during the upgrade. */
+  readonly needsPass?: boolean
   readonly dispatch: (input: EdgeSocketInput) => void
 }
 
@@ -196,7 +198,7 @@ export class EdgeSocket {
   }
 
   async #obtainPass(): Promise<void> {
-    const { edges, edge = edges.current, room, dispatch } = this.#options
+    const { edges, edge = edges.current, room, needsPass, dispatch } = this.#options
     this.#admission?.abort()
     this.#admission = new AbortController()
     const { signal } = this.#admission
@@ -206,9 +208,12 @@ export class EdgeSocket {
     try {
       await edge.diagnosis
       if (rejection !== undefined) throw rejection
-      const pass = (await Promise.all([edge.pass({ room, signal }), edge.client.tokens?.fresh(room)])).join(
-        '',
-      )
+      const pass = (
+        await Promise.all([
+          edge.pass(needsPass ? { signal } : { room, signal }),
+          edge.client.tokens?.fresh(room),
+        ])
+      ).join('')
       if (signal.aborted) return
       this.#admission = this.#admissionError = undefined
       dispatch({ kind: 'pass', pass, renewAtMs: edge.renewAtMs })

@@ -23,6 +23,8 @@ export interface FeatureSocketOptions {
   readonly path: string
   /** If set, the socket needs the same token and access as joining the room of this name. */
   readonly room?: string
+  /** If set, the socket needs the token of a shared document. See `DOCUMENT_SCOPE`. */
+  readonly scope?: string | undefined
   /** Returns the subprotocols for a connection attempt. By default, they are the same as for joining a room. */
   subprotocols?(pass: string): string[]
   /** Receives each binary message. Call `accepted` here as soon as a frame shows that the edge has accepted the socket. */
@@ -63,9 +65,9 @@ export class FeatureSocket {
 
   /** Without `edge`, the socket follows the edge in use. */
   constructor(edges: Edges, edge: Edge | undefined, options: FeatureSocketOptions) {
-    const { path, room, subprotocols = (pass) => joinOffer(edges, pass) } = options
+    const { path, room, scope, subprotocols = (pass) => joinOffer(edges, pass) } = options
     const dispatch = (input: Input) => this.#runner.dispatch(input)
-    const socket = new EdgeSocket({ edges, edge, path, room, dispatch })
+    const socket = new EdgeSocket({ edges, edge, path, room: room ?? scope, needsPass: !room, dispatch })
     const connection = new ReconnectingSocket(Math.random, NEVER, {
       do: (effect) => {
         if (effect.kind === 'sendText') this.#pingsAtMs.push(nowMs())

@@ -1,9 +1,9 @@
-// Gets tokens from the application's `token()`, and caches the latest token for each room.
+// Gets tokens from the application's `token()`, and caches the latest token for each room and each document.
 //
 // If `token()` fails, we assume that the failure is temporary and reject with `edge-unreachable`, so callers retry with their own backoff.
 // A refusal (status 401 or 403, or a `not-allowed` error) rejects with `not-allowed`, and closes the socket that needed the token.
 //
-// Mail, documents, TURN and the hidden rooms of features all share one token that is not tied to a room, and some of them retry
+// Mail, the list of documents, TURN and most hidden rooms of features all share one token that is not tied to a room, and some of them retry
 // automatically. So a refusal of that token is remembered, and the application's server is not called again until the user may have signed
 // in (see `forgetRefusal`).
 
@@ -11,7 +11,7 @@ import { TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { isReservedName } from '../../../protocol/core/base/names.ts'
+import { documentOf, isReservedName } from '../../../protocol/core/base/names.ts'
 import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { ConnectOptions } from '../api.ts'
 
@@ -87,7 +87,8 @@ export class Tokens {
   }
 
   async #read(room: string | undefined): Promise<string> {
-    const answer = await this.#source(room)
+    const document = documentOf(room)
+    const answer = await (document === undefined ? this.#source(room) : this.#source(undefined, document))
     const token = answer instanceof Response ? await tokenIn(answer) : answer
     if (typeof token !== 'string' || token.length > TOKEN_LENGTH_MAX)
       throw new TypeError(`it must return a string of at most ${TOKEN_LENGTH_MAX} characters`)
@@ -112,5 +113,5 @@ function failed(why: unknown, options?: ErrorOptions): WaypostError {
 }
 
 function applicationRoom(room: string | undefined): string | undefined {
-  return room === undefined || isReservedName(room) ? undefined : room
+  return room === undefined || (isReservedName(room) && documentOf(room) === undefined) ? undefined : room
 }

@@ -19,7 +19,12 @@ export interface Access {
   readonly networks?: readonly string[] | undefined
   /** The rooms and topics that the user may join, as names or as prefixes such as `team-*`. */
   readonly rooms?: readonly string[] | undefined
-  /** The rooms and topics in which the user may receive but not send, as names or prefixes. By default there are none. */
+  /** The shared documents that the user may open, by `document.id`. The user must also be a member, or know the password. */
+  readonly documents?: readonly string[] | undefined
+  /**
+   * The rooms and topics in which the user may receive but not send, as names or prefixes, and the ids of the documents that the user may
+   * read but not edit. By default there are none.
+   */
   readonly readOnly?: readonly string[] | undefined
   readonly rights?: readonly ('join' | 'send' | 'presence' | 'mail' | 'dht')[] | undefined
   /** When the access ends. For a token, the default is one hour from now. */
@@ -50,6 +55,7 @@ const FIELDS = new Map<string, Field>([
   ['claims', ['an object', isObject]],
   ['networks', ['a list of strings', isNames]],
   ['rooms', ['a list of strings', isNames]],
+  ['documents', ['a list of strings', isNames]],
   ['readOnly', ['a list of strings', isNames]],
   [
     'rights',
@@ -91,6 +97,7 @@ export function userJson({ userId, claims }: Access): string {
 export interface AccessNeed {
   readonly network: string
   readonly room?: string | undefined
+  readonly document?: string | undefined
   readonly right: Right
 }
 
@@ -100,17 +107,21 @@ export const EXPIRED = { token: 'the token has expired', access: 'the access has
 /** Returns the reason why the access does not allow the request, or undefined if it does. */
 export function denialOf(
   access: Access,
-  { network, room, right }: AccessNeed,
+  { network, room, document, right }: AccessNeed,
   nowMs: number,
 ): string | undefined {
   if (access.expiresAt !== undefined && access.expiresAt.getTime() <= nowMs) return EXPIRED.access
   if (!matches(access.networks, network)) return 'the user may not use this network'
   if (room !== undefined && !matches(access.rooms, room)) return 'the user may not join this room'
+  if (document !== undefined && !matches(access.documents, document))
+    return 'the user may not open this document'
   return matches(access.rights, right) ? undefined : `the user lacks the right '${right}'`
 }
 
-export function isReadOnly({ readOnly = [] }: Access, room: string): boolean {
-  return matches(readOnly, room)
+/** A prefix that is meant for rooms could match a document's random id by accident, so only the whole id or `*` matches a document. */
+export function isReadOnly({ readOnly = [] }: Access, { room, document }: Partial<AccessNeed>): boolean {
+  if (document !== undefined) return readOnly.includes(document) || readOnly.includes('*')
+  return room !== undefined && matches(readOnly, room)
 }
 
 function matches(patterns: readonly string[] | undefined, name: string): boolean {
@@ -127,6 +138,8 @@ export interface AccessRequest {
   readonly network: string
   /** The room or topic. It is undefined for mail, documents, the DHT and TURN credentials. */
   readonly room?: string | undefined
+  /** The id of the shared document. It is undefined for everything else, including the user's own list of documents. */
+  readonly document?: string | undefined
   /** The result of the client's `token()`. */
   readonly token?: string | undefined
   /** The access granted by the verified token, if the edge has TOKEN_SECRET or TOKEN_JWKS_URL. */

@@ -4,7 +4,7 @@
 import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
 import { integer } from '../edge/settings/setting-types.ts'
 import { DENIED } from '../wire/frame-registry.ts'
-import { type Access, isReadOnly, type Right, userJson } from './access.ts'
+import { type Access, type AccessNeed, isReadOnly, type Right, userJson } from './access.ts'
 
 export const ACCESS_LEASE_MS = integer(
   'On a closed edge, the longest time that a socket keeps working after its token expires or the `authorize` hook refuses it, in ms',
@@ -42,11 +42,12 @@ export function renewalMarginMs({ lifetimeMs }: Lease): number {
   return Math.min(RECONNECT_GRACE_MS, lifetimeMs / 2)
 }
 
-export function leaseOf(peer: string, access: Access, lifetimeMs: number, room?: string): Lease {
-  let denied: number = room !== undefined && isReadOnly(access, room) ? DENIED.send : 0
+export function leaseOf(peer: string, access: Access, lifetimeMs: number, need: AccessNeed): Lease {
+  let denied: number = isReadOnly(access, need) ? DENIED.send : 0
   for (const [right, bit] of Object.entries(DENIED))
     if (access.rights?.includes(right as Right) === false) denied |= bit
-  return { peer, denied, user: userJson(access), lifetimeMs }
+  // Internal rooms connect strangers. Their members learn each other's rights in order to enforce them, but not each other's user ids.
+  return { peer, denied, user: userJson(need.room === undefined ? {} : access), lifetimeMs }
 }
 
 export function leaseHeader(lease: Lease | undefined): Record<string, string> {

@@ -1,10 +1,10 @@
 // Derives the keys of members and epochs, and encrypts edits, checkpoints and live frames.
 
-import { concat, utf8 } from '../../core/base/bytes.ts'
+import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
 import { passphraseKey } from '../../core/crypto/passphrase-key.ts'
 import type { Subtle } from '../../core/crypto/subtle-crypto.ts'
-import { type AeadKey, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
+import { type AeadKey, type KemKeyPair, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
 import { identityFromSeed } from '../../core/identity/keys.ts'
 import type { MemberRecord } from '../entry.ts'
 import { type DocumentRoster, KEY_ENVELOPE_BYTES, type RosterSlot } from '../roster.ts'
@@ -31,13 +31,15 @@ export interface MemberKeys {
   readonly seed: Uint8Array
   /** Authenticates the document's socket. The edge sees this key, but cannot decrypt anything with it. */
   readonly accessKey: Uint8Array
+  /** Resolves to the identity's published sealing key, which an admin uses to add the identity directly. */
+  published?(): Promise<KemKeyPair>
 }
 
 /** Derives a member's keys from a seed. If `identity` is given, its signing key is used instead of a derived one. */
 export async function memberKeys(
   suite: Suite,
   seed: Uint8Array,
-  identity?: Pick<MemberKeys, 'id' | 'key'>,
+  identity?: Pick<MemberKeys, 'id' | 'key' | 'published'>,
 ): Promise<MemberKeys> {
   const signer = identity ?? (await identityFromSeed(suite, await deriveDocumentKey(suite, seed, 'signing')))
   return { ...signer, seed, accessKey: await deriveDocumentKey(suite, seed, 'access') }
@@ -134,12 +136,12 @@ const forReader = (readKey: Uint8Array) => concat([readKey, new Uint8Array(KEY_B
 export async function openEpochs(
   suite: Suite,
   roster: DocumentRoster,
-  { envelope }: RosterSlot,
+  { envelope, sealingKey }: RosterSlot,
   member: MemberKeys,
 ): Promise<EpochKeys[]> {
   const epochs: EpochKeys[] = []
   let secret = envelope
-    ? await openKeyEnvelope(suite, member, envelope.bytes)
+    ? await openKeyEnvelope(suite, member, sealingKey, envelope.bytes)
     : concat(await Promise.all(['read', 'write'].map((use) => deriveDocumentKey(suite, member.seed, use))))
   for (let epoch = envelope?.epoch ?? 0; secret !== undefined; epoch--) {
     const keys = await EpochKeys.from(suite, secret)
@@ -150,8 +152,15 @@ export async function openEpochs(
   return epochs
 }
 
-async function openKeyEnvelope(suite: Suite, member: MemberKeys, envelope: Uint8Array) {
-  const shared = await (await sealingKeys(suite, member)).decapsulate(envelope.slice(0, SIZES.kemCiphertext))
+async function openKeyEnvelope(
+  suite: Suite,
+  member: MemberKeys,
+  sealingKey: Uint8Array,
+  envelope: Uint8Array,
+) {
+  const own = await sealingKeys(suite, member)
+  const keys = equalBytes(own.publicKey, sealingKey) ? own : await member.published?.()
+  const shared = await keys?.decapsulate(envelope.slice(0, SIZES.kemCiphertext))
   return (
     shared && (await suite.aead.key(shared)).open(ZERO_NONCE, NO_BYTES, envelope.slice(SIZES.kemCiphertext))
   )

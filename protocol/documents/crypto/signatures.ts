@@ -24,6 +24,12 @@ export function documentId(hash: Hash, creator: Uint8Array, salt: Uint8Array): P
   return hash.sha256(utf8('waypost/1 document id'), creator, salt)
 }
 
+/**
+ * An identity's catalogue, which lists its documents, is the one document with a fixed salt. The edge can therefore recognise it, and admit
+ * its owner even if the owner's token restricts documents.
+ */
+export const CATALOGUE_SALT = new Uint8Array(32)
+
 export class EntrySignatures {
   readonly #suite: PlatformSuite
   readonly #id: Uint8Array
@@ -88,7 +94,7 @@ export class EntrySignatures {
     if (!(await isKeyOf(hash, added.id, added.signingKey))) return undefined
     if (entry.kind === 'create')
       return equalBytes(await documentId(hash, added.id, proof), this.#id) ? change : undefined
-    if (entry.kind === 'invite') return change
+    if (entry.kind === 'invite' || entry.kind === 'add') return change
     const message = this.#joinMessage(added, entry.previous)
     return (await signatures.verify(added.signingKey, JOIN_CONTEXT, message, proof)) ? change : undefined
   }

@@ -10,7 +10,7 @@ import {
 } from '../../../protocol/core/access/access.ts'
 import { type Lease, leaseLifetimeMs, leaseOf } from '../../../protocol/core/access/lease.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
-import { isReservedName, MEMBERS_PREFIX } from '../../../protocol/core/base/names.ts'
+import { documentOf, isReservedName } from '../../../protocol/core/base/names.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
 import type { EdgeContext, LeaseStub, Route } from '../feature.ts'
@@ -53,8 +53,7 @@ export async function leaseFor(
   c.set('userId', access.userId)
   const validForMs = c.get('authorize') === undefined ? (access.expiresAt?.getTime() ?? 0) - Date.now() : 0
   const lifetimeMs = leaseLifetimeMs(validForMs, c.get('settings').ACCESS_LEASE_MS)
-  // Internal rooms connect strangers. Their members learn each other's rights in order to enforce them, but not each other's user ids.
-  return leaseOf(peer, need.room === undefined ? { rights: access.rights } : access, lifetimeMs, need.room)
+  return leaseOf(peer, access, lifetimeMs, need)
 }
 
 /**
@@ -67,10 +66,14 @@ export async function allowedAccess(
   token: string | undefined,
   need: AccessNeed,
 ): Promise<Access | string> {
-  const signed = needsToken(c) ? await verifyToken(token, c.get('settings')) : undefined
+  const signed = needsToken(c)
+    ? (c.get('signed') ?? (await verifyToken(token, c.get('settings'))))
+    : undefined
   if (typeof signed === 'string') return signed
+  c.set('signed', signed)
   const authorize = c.get('authorize')
-  const question = { peer, network: need.network, room: need.room, token, access: signed, request: c.req.raw }
+  const { network, room, document } = need
+  const question = { peer, network, room, document, token, access: signed, request: c.req.raw }
   const decision = authorize === undefined ? signed : await authorize(question)
   if (!decision) return 'the application refused this user'
   const problem = accessProblem(decision)
@@ -84,11 +87,12 @@ export async function allowedAccess(
 }
 
 /**
- * Rooms with reserved names are internal, so tokens need not list them. Group and member rooms need the right `join`, and other internal
- * rooms need `dht`.
+ * Rooms with reserved names are internal, so tokens need not list them. A document's scope needs access to that document, group rooms need
+ * the right `join`, and other internal rooms need `dht`.
  */
 function needOf(network: string, right: Right, room?: string): AccessNeed {
-  if (room?.startsWith(GROUP_PREFIX) || room?.startsWith(MEMBERS_PREFIX)) return { network, right: 'join' }
+  const document = documentOf(room)
+  if (document !== undefined || room?.startsWith(GROUP_PREFIX)) return { network, document, right: 'join' }
   return room !== undefined && isReservedName(room) ? { network, right: 'dht' } : { network, room, right }
 }
 

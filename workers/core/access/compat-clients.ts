@@ -55,6 +55,6 @@ async function accessOf(c: EdgeContext, room: string): Promise<Access | string> 
   if (token !== undefined && token.length > TOKEN_LENGTH_MAX) return 'the token is too long'
   const access = await allowedAccess(c, '', token, { network: c.get('network'), room, right: 'join' })
   if (typeof access === 'string') return access
-  if (isReadOnly(access, room)) return 'the user may only read this room'
+  if (isReadOnly(access, { room })) return 'the user may only read this room'
   return access.rights?.includes('send') === false ? "the user lacks the right 'send'" : access
 }

@@ -33,7 +33,7 @@ export async function checkAccess(c: EdgeContext, route: Route): Promise<Respons
 
 async function admitCaller(
   c: EdgeContext,
-  { right, anonymous, owner }: PeerAccess,
+  { right, anonymous, owner, scope }: PeerAccess,
   isSocket: boolean,
 ): Promise<HttpRefusal | undefined> {
   if (anonymous && accessMode(c) === 'open') return undefined
@@ -43,7 +43,7 @@ async function admitCaller(
     : await authenticateRequest(c, owner?.(c))
   if (!('pass' in caller)) return caller
   const { pass, token } = caller
-  const lease = await leaseFor(c, pass.subject, token, right, room)
+  const lease = await leaseFor(c, pass.subject, token, right, room ?? (await scope?.(c, pass.subject)))
   if (typeof lease === 'string') {
     const code = Object.values(EXPIRED).includes(lease) ? 'token-expired' : 'not-allowed'
     return [403, code, lease, { detail: lease }]

@@ -96,7 +96,7 @@ export async function verifyToken(token: string | undefined, settings: Settings)
       algorithms,
       requiredClaims: ['exp'],
     })
-    const { sub: userId, jti, aud, claims, networks, rooms, readOnly, rights } = payload
+    const { sub: userId, jti, aud, claims, networks, rooms, documents, readOnly, rights } = payload
     // We check the audience, because the same key may also sign tokens for other purposes.
     const isOwn = protectedHeader.alg === 'HS256' && (aud ?? OWN_AUDIENCE) === OWN_AUDIENCE
     if (!isOwn && ![aud].flat().includes(TOKEN_AUDIENCE))
@@ -107,6 +107,7 @@ export async function verifyToken(token: string | undefined, settings: Settings)
       claims,
       networks,
       rooms,
+      documents,
       readOnly,
       rights,
       expiresAt: new Date(Number(payload.exp) * 1_000),

@@ -1,0 +1,105 @@
+// Tokens that restrict documents, with a real edge. peer-rights.client.test.ts covers the same rules between peers.
+
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
+import * as Y from 'yjs'
+import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { privateAccess } from '../../client/documents/document-access.ts'
+import { openDocument } from '../../client/documents/index.ts'
+import { OpenDocuments } from '../../client/documents/open-documents.ts'
+import { connect, type NodeOptions } from '../../client/node.ts'
+import { type Access, createToken } from '../../client/token.ts'
+import { concat } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
+import { parseDocumentFrame } from '../../protocol/documents/frames.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
+import { accessOf, body, rawSocket, saved, shows, synced, text } from './helpers.ts'
+
+let edge: LocalEdge
+beforeAll(async () => {
+  edge = await LocalEdge.start({ vars: { TOKEN_SECRET, ACCESS_LEASE_MS: 2_000 } })
+})
+afterAll(() => edge.stop())
+
+async function client(options: NodeOptions) {
+  const waypost = await connect(edge.url, { relayOnly: true, ...options })
+  onTestFinished(() => waypost.close())
+  return waypost
+}
+
+/** An application's server, which issues a short token for the one document that the client asks for. */
+const server = (accessTo: (document: string) => Access) => ({
+  token: (_room?: string, document?: string) =>
+    createToken(TOKEN_SECRET, {
+      documents: [],
+      expiresAt: new Date(Date.now() + 2_000),
+      ...(document && accessTo(document)),
+    }),
+})
+
+it('lets the server grant one document, make it read-only and revoke it while another document stays open', async () => {
+  const grants = new Map<string, 'write' | 'read' | 'none'>()
+  const accessTo = (id: string) => ({
+    documents: grants.get(id) === 'none' ? [] : [id],
+    readOnly: grants.get(id) === 'read' ? [id] : [],
+  })
+  const [ada, bob] = await Promise.all([client(withAccess({})), client(server(accessTo))])
+  const spec = await openDocument(ada, 'spec')
+  const bobsSpec = await openDocument(bob, await spec.members.invite('write'))
+  const diary = await openDocument(bob, 'diary')
+  expect(bobsSpec.id).toBe(spec.id)
+  body(bobsSpec).insert(0, 'granted')
+  await saved(bobsSpec)
+  await bobsSpec.close()
+
+  grants.set(spec.id, 'read')
+  const readOnly = await openDocument(bob, spec.url)
+  body(readOnly).insert(0, 'NO ')
+  await expect.poll(() => readOnly.error?.code).toBe('read-only')
+
+  grants.set(spec.id, 'none')
+  await expect.poll(() => readOnly.error?.message).toContain('the user may not open this document')
+  body(spec).insert(0, 'secret, ')
+  body(diary).insert(0, 'still mine')
+  await Promise.all([saved(spec), saved(diary)])
+  await shows(spec, 'secret, granted')
+  expect(text(readOnly)).toBe('NO granted')
+})
+
+it("admits a restricted user to their own catalogue, but not to another user's", async () => {
+  const restricted = withAccess({ documents: [], readOnly: ['*'] })
+  const host = hostOf(await client(restricted), 'documents')
+  const documents = OpenDocuments.of(host)
+  const access = await privateAccess(host, 'catalogue')
+  const catalogue = await documents.connect(
+    access,
+    await documents.load(access, { doc: new Y.Doc(), schema: 0 }),
+  )
+  body(catalogue).insert(0, 'listed')
+  await saved(catalogue)
+  expect(catalogue.id).toBe(toBase64url(await documentId(host.suite.hash, host.self.bytes, CATALOGUE_SALT)))
+  const stranger = await rawSocket(edge.url, access, { token: await restricted.token() })
+  expect(await stranger.closed).toContain('not-allowed')
+})
+
+it('does not tell a revoked member on the sync route whether the document has changed', async () => {
+  let access: Access = {}
+  const ada = await client({ token: () => createToken(TOKEN_SECRET, access) })
+  const spec = await openDocument(ada, 'spec')
+  await synced(spec)
+  await spec.close()
+  const host = hostOf(ada, 'documents')
+  const keys = await accessOf(ada, spec.url)
+  const replica = await OpenDocuments.of(host).load(keys, { doc: new Y.Doc(), schema: 0 })
+  const item = concat([keys.id, parseDocumentFrame(replica.log.readFrame)?.payload as Uint8Array])
+  await replica.close()
+  const changes = async () => {
+    const other = hostOf(await client(withAccess(access)), 'documents')
+    return (await other.edge.fetch('v1/documents/sync', { method: 'POST', body: item })).json()
+  }
+  access = { documents: [spec.id] }
+  expect(await changes()).toEqual([false])
+  access = { documents: [] }
+  expect(await changes()).toEqual([true])
+})
