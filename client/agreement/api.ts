@@ -16,7 +16,7 @@ export interface AgreementOptions<Value = unknown> extends CallOptions {
   readonly members?: readonly PeerId[]
   /**
    * Decides whether we vote for another member's proposal, for example by asking the user. By default we
-   * approve everything except changes to a network's `supernodes`.
+   * approve everything except changes to a network's `supernodes`. Any answer other than `true` is a final no.
    */
   approve?(proposal: OpenProposal<Value | readonly PeerId[]>): boolean | Promise<boolean>
 }
@@ -30,11 +30,23 @@ export interface Agreement<Value = unknown> extends Handle<AgreementEvents<Value
   readonly id: string
   /** The peers that vote. */
   readonly members: readonly PeerId[]
+  /** The members who cannot be reached at the moment. */
+  readonly missing: readonly PeerId[]
+  /** True if we are a member and our vote is on this device. Other devices can read and propose, but get no calls of `approve`. */
+  readonly canVote: boolean
+  /**
+   * Moves our vote from another device to this one. The move is a decision that all members approve automatically, so it needs a quorum,
+   * in which the other device counts if it is online.
+   *
+   * @example
+   * if (!agreement.canVote) await agreement.moveVoteHere()
+   */
+  moveVoteHere(options?: CallOptions): Promise<void>
   /**
    * Proposes a value for a key, and resolves once the members have made it final.
    *
-   * @throws {WaypostError} `declined` if another proposal for the key wins. After a `timeout`, the proposal
-   * may still become final.
+   * @throws {WaypostError} `rejected` if too many members refused the proposal, which can then never become final, or `declined` if
+   * another proposal for the key wins. After a `timeout`, it may still become final. `error.tally` shows how the members answered.
    * @example
    * const decision = await agreement.propose('winner', 'ada')
    */
@@ -46,7 +58,7 @@ export interface Agreement<Value = unknown> extends Handle<AgreementEvents<Value
 }
 
 export interface AgreementEvents<Value = unknown> extends HandleEvents {
-  /** Emitted for every decision, including changes to `members`. */
+  /** Emitted for every decision, including changes to `members`, and the key `device/<member>` when a vote has moved. */
   decision(decision: Decision<Value | readonly PeerId[]>): void
   /**
    * The edge has misbehaved, or its storage for this agreement is full. If the edge signed two conflicting offers,
@@ -70,7 +82,7 @@ export interface OpenProposal<Value = unknown> extends Proposal<Value> {
 }
 
 export interface VerifiedDecision<Value = unknown> extends Proposal<Value> {
-  /** Decisions are numbered consecutively, starting at 1. */
+  /** Decisions are numbered consecutively, starting at 1. Each rejection uses up a number too. */
   readonly number: number
 }
 

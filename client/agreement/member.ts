@@ -32,7 +32,7 @@ import {
 const UNCHECKED_FRAMES_MAX = 64
 
 export type Report =
-  | Extract<MemberEffect, { kind: 'requestApproval' | 'decided' | 'closed' | 'accuse' }>
+  | Extract<MemberEffect, { kind: 'requestApproval' | 'withdraw' | 'decided' | 'closed' | 'accuse' }>
   | Extract<Message, { kind: 'head' }>
 
 export interface MemberOwner {
@@ -40,6 +40,8 @@ export interface MemberOwner {
   endpoints(): readonly Endpoint[]
   send(to: Endpoint | typeof EDGE, bytes: Uint8Array): void
   report(report: Report): void
+  /** Resolves to true if the name, which comes from `Ledger.deviceOf`, refers to this device. */
+  isThisDevice(device: string): Promise<boolean>
   /** A task failed, most likely a storage write. The member has stopped voting. */
   failed(cause: unknown): void
 }
@@ -51,6 +53,11 @@ export class Member {
   readonly machine: MemberMachine
   /** The members whose commit votes count towards the decision that is currently being made. */
   signers: Pick<Epoch, 'has'>
+  /** True if this device holds the member's vote. Only one of its tabs does the voting. */
+  canVote = false
+  /** The members who cannot be reached at the moment. The owner keeps this list current. */
+  missing: readonly string[] = []
+  #device: string | undefined
   readonly #host: FeatureHost
   readonly #owner: MemberOwner
   readonly #storage: Storage
@@ -68,15 +75,12 @@ export class Member {
     this.#storage = storageBelow(host.storage, `${founding.id}/`)
     this.machine = new MemberMachine(host.self.id, new Ledger(founding), Math.random)
     this.signers = this.machine.ledger.epoch
-    this.#enqueue(() => this.#drawSigners().then(() => this.#loadDecisions()))
+    this.#enqueue(() => this.#beginDecision().then(() => this.#loadDecisions()))
     // Tabs with the same identity share a key, so only the tab that holds this lock may vote.
     this.#storage.lock('voting').then((unlock) => {
       if (this.#isClosed) return unlock()
       this.#unlock = unlock
-      this.#enqueue(async () => {
-        await this.#loadDecisions()
-        await this.#dispatch({ kind: 'restore', record: await this.#loadRecord() })
-      })
+      this.#enqueue(() => this.#loadDecisions().then(() => this.#restore()))
     }, owner.failed)
   }
 
@@ -118,8 +122,17 @@ export class Member {
       })
   }
 
+  /** Starts voting if this device holds the member's vote, and this tab holds the lock. */
+  async #restore(): Promise<void> {
+    const device = this.#device
+    if (!this.canVote || this.#unlock === undefined || device === undefined) return
+    await this.#dispatch({ kind: 'restore', record: await this.#loadRecord(), device })
+  }
+
   async #dispatch(input: MemberInput): Promise<void> {
+    const device = this.#device
     for (const effect of this.machine.receive(input, nowMs())) await this.#perform(effect)
+    if (device !== this.#device) await this.#restore()
     const atMs = this.machine.wakeAtMs
     if (atMs === undefined || (this.#alarm !== undefined && this.#alarm.atMs <= atMs)) return
     this.#alarm?.cancel()
@@ -137,8 +150,18 @@ export class Member {
         return this.#vote(effect.to, effect.ballot)
       case 'save':
         return this.#saveRecord(effect.record)
+      case 'saveRefusal':
+        return this.#storage.commit(new Map([[`refused/${effect.vertex.id}`, NO_BYTES]]))
+      case 'requestApproval':
+        return this.#storage
+          .get(`refused/${effect.vertex.id}`)
+          .then((refusal) =>
+            refusal
+              ? this.dispatch({ kind: 'refused', vertex: effect.vertex.id })
+              : this.#owner.report(effect),
+          )
       case 'decided':
-        return Promise.all([this.#saveDecision(effect.certificate), this.#drawSigners()]).then(() =>
+        return Promise.all([this.#saveDecision(effect.certificate), this.#beginDecision()]).then(() =>
           this.#owner.report(effect),
         )
       default:
@@ -156,9 +179,14 @@ export class Member {
     if (isFor(self)) this.dispatch({ kind: 'message', from: self, message })
   }
 
-  async #drawSigners(): Promise<void> {
-    const { epoch, number } = this.machine.ledger
-    this.signers = await signersOf(this.#host.suite.hash, epoch, number)
+  /** Works out who signs the current decision, and whether this device votes on it. */
+  async #beginDecision(): Promise<void> {
+    const { ledger, self } = this.machine
+    this.signers = await signersOf(this.#host.suite.hash, ledger.epoch, ledger.number)
+    const device = ledger.deviceOf(self)
+    if (device !== this.#device)
+      this.canVote = device !== undefined && (await this.#owner.isThisDevice(device))
+    this.#device = device
   }
 
   async #vote(to: string, ballot: Ballot): Promise<void> {

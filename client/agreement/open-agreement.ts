@@ -9,7 +9,7 @@ import {
   idBytes,
   type Welcome,
 } from '../../protocol/agreement/crypto/wire.ts'
-import type { Ledger } from '../../protocol/agreement/ledger.ts'
+import { type Ledger, ORIGINAL_DEVICE } from '../../protocol/agreement/ledger.ts'
 import { AGREEMENT_PING_MS } from '../../protocol/agreement/limits.ts'
 import { agreementObjectName, NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
 import { EDGE, type Vertex } from '../../protocol/agreement/types.ts'
@@ -30,7 +30,7 @@ import {
 } from '../core/index.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, Decision } from './api.ts'
 import { Member, type Report } from './member.ts'
-import { checkMembers, checkProposal, decisionOf, Proposals } from './proposals.ts'
+import { type Content, checkMembers, checkProposal, decisionOf, namesOf, Proposals } from './proposals.ts'
 
 /** The room in which the members meet. */
 export interface Scope {
@@ -104,13 +104,19 @@ export class OpenAgreement {
     const reached = this.#voters.filter(
       (endpoint) => this.#isConnected || this.#host.links.of(endpoint)?.isReachable,
     )
-    const present = [...new Set([this.#host.self.id, ...reached.map(({ id }) => id)])]
+    const present = new Set<string>(
+      [...reached, ...(member.canVote ? [this.#host.self] : [])].map(({ id }) => id),
+    )
+    member.missing = epoch.members.filter((peer) => !present.has(peer) && peer !== member.machine.ledger.edge)
     const hasQuorum =
-      present.filter((peer) => epoch.has(peer)).length >= epoch.quorum &&
-      present.filter((peer) => member.signers.has(peer)).length >= epoch.signaturesFor('commit')
-    const isHalted = !hasQuorum || (epoch.isLarge && !this.#isConnected)
-    const error = isHalted ? (this.#error ?? haltedError()) : undefined
-    this.#setState(this.#isConnected ? 'connected' : 'reconnecting', error)
+      [...present].filter((peer) => epoch.has(peer)).length >= epoch.quorum &&
+      [...present].filter((peer) => member.signers.has(peer)).length >= epoch.signaturesFor('commit')
+    const isCutOff = epoch.isLarge && !this.#isConnected
+    const error = isCutOff || !hasQuorum ? haltedError(member, isCutOff) : undefined
+    this.#setState(
+      this.#isConnected ? 'connected' : 'reconnecting',
+      error?.message === this.#error?.message ? this.#error : error,
+    )
   }
 
   close(error?: WaypostError): Promise<void> {
@@ -167,8 +173,9 @@ export class OpenAgreement {
     const room = await roomHash(suite.hash, agreementObjectName(network, this.#scope.name, this.#scope.tag))
     const expected = this.#parts?.member.machine.ledger.founding.id ?? this.#options.id
     if (welcome.founding.length === 0 && expected === undefined) {
-      const value = [welcome.edge, ...checkMembers('openAgreement', this.#options.members ?? [self.id])]
-      const draft = { agreement: room, timeMs: Date.now(), seen: 0, key: 'founding', value }
+      const members = checkMembers('openAgreement', this.#options.members ?? [self.id])
+      const [value, devices] = [[welcome.edge, ...members], this.#devicesOf(members)]
+      const draft = { agreement: room, timeMs: Date.now(), seen: 0, key: 'founding', value, devices }
       const vertex = await signVertex(suite.hash, self.key, draft)
       return this.edge.send(encodeMessage({ kind: 'proposal', vertex }))
     }
@@ -210,6 +217,16 @@ export class OpenAgreement {
     )
   }
 
+  /** Chooses the device that votes for each member of a new list. Current members keep theirs, and others get the one that is in the room. */
+  #devicesOf(members: readonly string[]): string[] {
+    const present = new Map<string, string>(
+      [...this.#scope.endpoints(), this.#host.self].map((each) => [each.id, each.connectionId]),
+    )
+    return members.map(
+      (peer) => this.#parts?.member.machine.ledger.deviceOf(peer) ?? present.get(peer) ?? ORIGINAL_DEVICE,
+    )
+  }
+
   #begin(founding: Vertex): { member: Member; proposals: Proposals } {
     const prefix = idBytes(founding.id)
     const member = new Member(this.#host, founding, {
@@ -223,6 +240,7 @@ export class OpenAgreement {
             .catch(() => {})
       },
       report: (report) => this.#state !== 'closed' && this.#report(member, proposals, report),
+      isThisDevice: async (device) => this.#host.self.isOwnConnection?.(device) ?? true,
       failed: (cause) =>
         void this.close(new WaypostError('storage-failed', 'a vote could not be stored', { cause })),
     })
@@ -235,6 +253,8 @@ export class OpenAgreement {
     switch (report.kind) {
       case 'requestApproval':
         return void proposals.requestApproval(report.vertex)
+      case 'withdraw':
+        return void proposals.withdraw(report.vertex).catch((error) => this.close(error))
       case 'closed':
         return proposals.refused(report.vertex, report.objection)
       case 'head':
@@ -253,6 +273,7 @@ export class OpenAgreement {
       }
       case 'decided': {
         const decision = decisionOf(ledger.founding, decisions, report.certificate)
+        if (decision.key.startsWith('withdrawn/')) return proposals.decided(decision)
         this.#newest.set(decision.key, decision)
         this.#scope.enforce(decision, ledger)
         this.updateState()
@@ -262,13 +283,14 @@ export class OpenAgreement {
     }
   }
 
-  #api({ machine: { ledger } }: Member, proposals: Proposals): Agreement {
+  #api(member: Member, proposals: Proposals): Agreement {
+    const { ledger } = member.machine
     const open = this
     const close = () => this.close()
-    const propose = (what: string, key: string, value: unknown, callOptions: CallOptions = {}) => {
+    const propose = (what: string, content: Content, callOptions: CallOptions = {}) => {
       checkOptions(what, callOptions, ['timeoutMs', 'signal'])
       this.#scope.requireSend?.()
-      return proposals.propose(key, value, callOptions)
+      return proposals.propose(content, callOptions)
     }
     return {
       id: ledger.founding.id,
@@ -281,14 +303,26 @@ export class OpenAgreement {
       get members() {
         return ledger.epoch.members.filter((peer) => !ledger.isOfNetwork || peer !== ledger.edge)
       },
+      get missing() {
+        return member.missing
+      },
+      get canVote() {
+        return member.canVote
+      },
       propose: async (key, value, callOptions) => {
         checkProposal(key, value)
-        return propose('propose', key, value, callOptions)
+        return propose('propose', { key, value }, callOptions)
       },
-      updateMembers: async (members, callOptions) =>
-        propose('updateMembers', 'members', checkMembers('updateMembers', members), callOptions) as Promise<
-          Decision<string[]>
-        >,
+      updateMembers: async (members, callOptions) => {
+        const value = checkMembers('updateMembers', members)
+        const content = { key: 'members', value, devices: this.#devicesOf(value) }
+        return propose('updateMembers', content, callOptions) as Promise<Decision<string[]>>
+      },
+      moveVoteHere: async (callOptions) => {
+        const { id, connectionId } = this.#host.self
+        if (!member.canVote)
+          await propose('moveVoteHere', { key: `device/${id}`, value: connectionId }, callOptions)
+      },
       get: (key) => this.#newest.get(key),
       on: (event, listener) => this.#listeners.add(event, listener),
       close,
@@ -297,10 +331,16 @@ export class OpenAgreement {
   }
 }
 
-function haltedError(): WaypostError {
-  return new WaypostError('too-few-peers', 'too few members are reachable to decide anything', {
-    hint: 'Voting resumes when more than two thirds of the members are back.',
-  })
+function haltedError({ missing, machine }: Member, isCutOff: boolean): WaypostError {
+  const away = missing.length > 0 ? `these members are missing: ${namesOf(missing)}` : 'it has no members yet'
+  const hint = missing.includes(machine.self)
+    ? "This member's vote is on another device. Open the agreement there, or call `moveVoteHere()` while enough others are online."
+    : 'Voting resumes when more than two thirds of the members are back.'
+  return new WaypostError(
+    'too-few-peers',
+    `the agreement has halted, because ${isCutOff ? 'the edge is unreachable' : away}`,
+    { hint },
+  )
 }
 
 function fullError(): WaypostError {

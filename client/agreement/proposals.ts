@@ -2,8 +2,14 @@
 // for the proposals of other members.
 
 import { signVertex } from '../../protocol/agreement/crypto/signatures.ts'
-import { copyOfValue, encodeProof, encodeValue, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
-import { isRuleKey, type Objection } from '../../protocol/agreement/ledger.ts'
+import {
+  copyOfValue,
+  type Draft,
+  encodeProof,
+  encodeValue,
+  sortPeers,
+} from '../../protocol/agreement/crypto/wire.ts'
+import { isHousekeeping, isRuleKey, type Objection, withdrawalKey } from '../../protocol/agreement/ledger.ts'
 import {
   MEMBERS_MAX,
   openProposalsMax,
@@ -20,6 +26,9 @@ import type { AgreementOptions, Decision, Proposal } from './api.ts'
 import type { Member } from './member.ts'
 
 const KEY_BYTES_MAX = 255
+const TIMEOUT_HINT = 'The proposal may still become final. `tally` shows who has answered.'
+
+export type Content = Pick<Draft, 'key' | 'value' | 'devices'>
 
 export function proposalOf(vertex: Vertex): Proposal {
   const { id, key, proposer, timeMs } = vertex
@@ -75,6 +84,8 @@ export function checkProposal(key: string, value: unknown): void {
     throw new RangeError(`propose: the key must be text of 1 to ${KEY_BYTES_MAX} bytes`)
   if (key === 'members' || key === 'founding')
     throw new RangeError(`propose: the key '${key}' is reserved; use updateMembers()`)
+  if (isHousekeeping(key))
+    throw new RangeError("propose: keys that begin with 'device/' or 'withdrawn/' are reserved")
   const { length } = encodeValue(key, value)
   if (isRuleKey(key) && length > RULE_VALUE_BYTES_MAX) throw errorOf('invalid', key)
   if (length > VALUE_BYTES_MAX)
@@ -86,6 +97,10 @@ export function checkProposal(key: string, value: unknown): void {
 export function timeoutError(what: string, { timeoutMs = DEFAULT_TIMEOUT_MS }: CallOptions, hint: string) {
   return new WaypostError('timeout', `${what} took more than ${timeoutMs} ms`, { hint })
 }
+
+/** Lists the first few peers for an error message. */
+export const namesOf = (peers: readonly string[]): string =>
+  peers.slice(0, 3).join(', ') + (peers.length > 3 ? ` and ${peers.length - 3} more` : '')
 
 function errorOf(objection: Objection | undefined, key: string): Error {
   const refused = (problem: string, hint: string) => new WaypostError('not-allowed', problem, { hint })
@@ -115,6 +130,7 @@ export class Proposals {
   /** Pending `propose` calls, keyed by vertex id. */
   readonly #waiting = new Map<string, PromiseWithResolvers<Decision>>()
   readonly #approvalRequests = new Map<string, AbortController>()
+  readonly #withdrawn = new WeakSet<Vertex>()
   #count = 0
   readonly #closing = new AbortController()
 
@@ -125,8 +141,8 @@ export class Proposals {
     this.#approver.add('approve', approve ?? (({ key }) => !this.#namesSupernodes(key)))
   }
 
-  async propose(key: string, value: unknown, callOptions: CallOptions): Promise<Decision> {
-    const { suite, self } = this.#host
+  async propose(content: Content, callOptions: CallOptions): Promise<Decision> {
+    const { key, value } = content
     const { ledger } = this.#member.machine
     if (this.#namesSupernodes(key) && !isPeerList(value))
       throw new TypeError("propose: the key 'supernodes' takes an array of peer ids")
@@ -134,11 +150,10 @@ export class Proposals {
       throw new WaypostError('queue-full', `this peer already has ${this.#count} open proposals`, {
         hint: 'Wait for them to be decided before proposing more.',
       })
-    const draft = { agreement: ledger.founding.id, timeMs: Date.now(), seen: ledger.number - 1, key, value }
     let id = ''
     this.#count++
     try {
-      const vertex = await signVertex(suite.hash, self.key, draft)
+      const vertex = await this.#sign(content)
       const objection = ledger.objection(vertex)
       const closed = this.#closing.signal
       closed.throwIfAborted()
@@ -147,11 +162,9 @@ export class Proposals {
       id = vertex.id
       this.#waiting.set(id, decision)
       const what = `deciding '${key}'`
-      const hint =
-        'Either too few members are online, or too few have approved the proposal. It may still become final.'
       return await within(
         what,
-        { ...callOptions, closed, late: () => timeoutError(what, callOptions, hint) },
+        { ...callOptions, closed, late: () => this.#unfinished('timeout', vertex) },
         () => {
           this.#member.dispatch({ kind: 'propose', vertex })
           return decision.promise
@@ -169,16 +182,27 @@ export class Proposals {
     // Besides our own proposals, only a network's member list is approved automatically. We do not trust the edge's proposals in
     // a room, where the edge could be posing as a member.
     const isNetworkList = ledger.isOfNetwork && vertex.key === 'members'
-    if (vertex.proposer !== self && !isNetworkList) {
+    let isApproved = true
+    if (vertex.proposer !== self && !isNetworkList && !isHousekeeping(vertex.key)) {
+      if (this.#approvalRequests.has(vertex.id)) return
       const request = new AbortController()
       this.#approvalRequests.set(vertex.id, request)
       const [answer] = this.#approver.emit('approve', {
         ...proposalOf(vertex),
         signal: request.signal,
       } as never)
-      if ((await answer) !== true) return
+      isApproved = (await answer) === true
+      if (request.signal.aborted) return
     }
-    this.#member.dispatch({ kind: 'approved', vertex: vertex.id })
+    this.#member.dispatch({ kind: isApproved ? 'approved' : 'refused', vertex: vertex.id })
+  }
+
+  async withdraw(vertex: Vertex): Promise<void> {
+    const key = withdrawalKey(vertex)
+    // More refusals may arrive while we are signing.
+    if (this.#withdrawn.has(vertex)) return
+    this.#withdrawn.add(vertex)
+    this.#member.dispatch({ kind: 'propose', vertex: await this.#sign({ key, value: null }) })
   }
 
   decided(decision: Decision): void {
@@ -186,13 +210,37 @@ export class Proposals {
     this.#abortApprovalRequests()
   }
 
-  refused({ id, key }: Vertex, objection: Objection | undefined): void {
-    this.#waiting.get(id)?.reject(errorOf(objection, key))
+  refused(vertex: Vertex, objection: Objection | undefined): void {
+    const waiting = this.#waiting.get(vertex.id)
+    waiting?.reject(
+      objection === 'withdrawn' ? this.#unfinished('rejected', vertex) : errorOf(objection, vertex.key),
+    )
   }
 
   close(error: WaypostError): void {
     this.#closing.abort(error)
     this.#abortApprovalRequests()
+  }
+
+  #sign(content: Content): Promise<Vertex> {
+    const { founding, number } = this.#member.machine.ledger
+    const draft = { agreement: founding.id, timeMs: Date.now(), seen: number - 1, ...content }
+    return signVertex(this.#host.suite.hash, this.#host.self.key, draft)
+  }
+
+  #unfinished(code: 'rejected' | 'timeout', vertex: Vertex): WaypostError {
+    const { machine, missing: away } = this.#member
+    const tally = machine.tallyOf(vertex)
+    if (machine.ledger.epoch.isLarge) tally.missing = tally.missing.filter((peer) => away.includes(peer))
+    const silent = tally.missing.length > 0 ? `, with no answer from ${namesOf(tally.missing)}` : ''
+    const count = `${tally.no.length} of ${machine.ledger.epoch.members.length} members`
+    const error =
+      code === 'rejected'
+        ? new WaypostError(code, `the proposal for '${vertex.key}' was rejected by ${count}`)
+        : new WaypostError(code, `the vote on '${vertex.key}' did not finish in time${silent}`, {
+            hint: TIMEOUT_HINT,
+          })
+    return Object.assign(error, { tally })
   }
 
   #namesSupernodes(key: string): boolean {
@@ -201,7 +249,8 @@ export class Proposals {
 
   #abortApprovalRequests(): void {
     for (const [id, request] of this.#approvalRequests) {
-      if (!this.#closing.signal.aborted && this.#member.machine.ledger.open.has(id)) continue
+      const { canVote, machine } = this.#member
+      if (!this.#closing.signal.aborted && canVote && machine.ledger.open.has(id)) continue
       this.#approvalRequests.delete(id)
       request.abort()
     }

@@ -237,7 +237,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
         }))
       const members = log.ledger === undefined || log.ledger.number === 1 ? [] : log.ledger.epoch.members
       const next = nextMembers(members, connected, this.#settings.AGREEMENT_MEMBER_AGE_MS)
-      if (next !== undefined) await log.proposeMembers(next)
+      if (next !== undefined) await log.proposeMembers(next, connected)
     })
   }
 

@@ -20,6 +20,7 @@ import {
   LogMachine,
   type OfferRecord,
 } from '../../protocol/agreement/log/machine.ts'
+import type { Caller } from '../../protocol/agreement/settings.ts'
 import type { Ballot, Certificate, Message, Vertex, Vote } from '../../protocol/agreement/types.ts'
 import { KIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { SIZES, type SigningKey } from '../../protocol/core/crypto/suite.ts'
@@ -118,12 +119,17 @@ export class StoredLog {
     await this.#load()
   }
 
-  async proposeMembers(members: readonly string[]): Promise<void> {
+  async proposeMembers(
+    members: readonly string[],
+    connected: readonly Omit<Caller, 'pass'>[],
+  ): Promise<void> {
     const { founding, number, open } = this.ledger as Ledger
     const value = sortPeers(members)
     if ([...open.values()].some((each) => each.key === 'members' && `${each.value}` === `${value}`)) return
+    const connections = new Map(connected.map(({ peer, connectionId }) => [peer, connectionId]))
+    const devices = value.map((peer) => (this.ledger?.deviceOf(peer) ?? connections.get(peer)) as string)
     const draft = { agreement: founding.id, timeMs: Date.now(), seen: number - 1, key: 'members', value }
-    const vertex = await signVertex(suite.hash, this.#key, draft)
+    const vertex = await signVertex(suite.hash, this.#key, { ...draft, devices })
     await this.#dispatch(
       this.edge,
       number > 1 ? { kind: 'proposal', vertex } : await this.#certify(number, vertex),

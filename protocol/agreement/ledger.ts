@@ -1,5 +1,9 @@
 // Tracks an agreement's decisions and open proposals, and enforces the rules on who may propose what. The edge
 // and every peer each have a ledger.
+//
+// Two kinds of decision are housekeeping. Only the member named in the key may propose them, and all members approve them automatically.
+// - `device/<member>` moves the member's vote to another of its devices, starting with the next decision.
+// - `withdrawn/<member>/<vertex>` closes one of the member's proposals for good.
 
 import { isPeerId } from '../core/identity/peer-id.ts'
 import { openProposalsMax, SIGNERS_MAX, TWO_PHASE_MEMBERS_MAX } from './limits.ts'
@@ -49,22 +53,26 @@ export class Tally {
   }
 }
 
+/** Names the device that generated an identity. It holds the vote of a member whose devices were unknown when it was listed. */
+export const ORIGINAL_DEVICE = 'A'.repeat(22)
+
 /** A period with a fixed set of members, which lasts from one `members` decision to the next. */
 export class Epoch {
   /** The id of the vertex that began the epoch. */
   readonly id: string
   /** Sorted by peer id. */
   readonly members: readonly string[]
-  readonly #set: ReadonlySet<string>
+  /** Maps each member to the device that held its vote when the epoch began. */
+  readonly devices: ReadonlyMap<string, string>
 
-  constructor({ id, key, value }: Pick<Vertex, 'id' | 'key' | 'value'>) {
+  constructor({ id, key, value, devices }: Pick<Vertex, 'id' | 'key' | 'value' | 'devices'>) {
     this.id = id
     this.members = (value as string[]).slice(key === 'founding' ? 1 : 0)
-    this.#set = new Set(this.members)
+    this.devices = new Map(this.members.map((peer, at) => [peer, devices?.[at] ?? ORIGINAL_DEVICE]))
   }
 
   has(peer: string): boolean {
-    return this.#set.has(peer)
+    return this.devices.has(peer)
   }
 
   get isLarge(): boolean {
@@ -90,7 +98,11 @@ export const quorumOf = (count: number): number => Math.floor((2 * count) / 3) +
 
 /** Returns true if the built-in rules depend on this key's value. */
 export const isRuleKey = (key: string): boolean =>
-  key === 'owner' || key.startsWith('ban/') || key.startsWith('role/')
+  key === 'owner' || key.startsWith('ban/') || key.startsWith('role/') || key.startsWith('device/')
+
+export const isHousekeeping = (key: string): boolean =>
+  key.startsWith('device/') || key.startsWith('withdrawn/')
+export const withdrawalKey = ({ proposer, id }: Vertex): string => `withdrawn/${proposer}/${id}`
 
 /** The newest decision for a key. The value is included only if the rules depend on it. */
 export interface Entry {
@@ -104,7 +116,7 @@ export interface Entries {
 }
 
 /** The reason why the rules do not allow a vertex to be decided. */
-export type Objection = 'conflict' | 'unknown-past' | 'not-a-member' | 'restricted' | 'invalid'
+export type Objection = 'conflict' | 'unknown-past' | 'not-a-member' | 'restricted' | 'invalid' | 'withdrawn'
 
 export class Ledger {
   readonly founding: Vertex
@@ -142,11 +154,28 @@ export class Ledger {
     return this.#value(`ban/${peerOrUser}`) === true
   }
 
+  /**
+   * Returns the one device that may sign the member's votes on the current decision, or undefined for a non-member. The devices of an
+   * identity share its key but not their voting records, so two of them could sign conflicting votes. The answer depends only on earlier
+   * decisions, so all devices agree on it without communicating.
+   */
+  deviceOf(peer: string): string | undefined {
+    const moved = this.#entries.get(`device/${peer}`)
+    const isNewer = moved !== undefined && moved.number > (this.#entries.get('members')?.number ?? 0)
+    return isNewer && this.epoch.has(peer) ? (moved.value as string) : this.epoch.devices.get(peer)
+  }
+
   /** Returns the reason why the vertex may not be decided now, or undefined if it may. */
-  objection({ proposer, key, value, seen }: Omit<Vertex, 'id' | 'bytes'>): Objection | undefined {
+  objection(vertex: Vertex): Objection | undefined {
+    const { proposer, key, value, seen } = vertex
+    if (this.#entries.get(withdrawalKey(vertex)) !== undefined) return 'withdrawn'
     if (seen >= this.number) return 'unknown-past'
     if ((this.#entries.get(key)?.number ?? 0) > seen) return 'conflict'
     if (!isValid(key, value)) return 'invalid'
+    if (isHousekeeping(key) && key.split('/')[1] !== proposer) return 'restricted'
+    // A new list must not move the votes of the members who stay.
+    for (const [peer, device] of key === 'members' ? new Epoch(vertex).devices : [])
+      if (device !== (this.deviceOf(peer) ?? device)) return 'conflict'
     if (this.isOfNetwork && key === 'members')
       return proposer === this.edge && this.#isSmallChange(value as string[]) ? undefined : 'restricted'
     if (!this.epoch.has(proposer) || this.isBanned(proposer)) return 'not-a-member'
@@ -157,14 +186,18 @@ export class Ledger {
 
   /**
    * Adds an open proposal, unless the rules forbid it. If the proposer is over its limit, its oldest proposal is evicted and
-   * returned. The proposal with `protectedId` is never evicted.
+   * returned. The proposal with `protectedId` is never evicted. Housekeeping proposals are counted separately, so that a withdrawal
+   * does not evict a live proposal.
    */
   add(vertex: Vertex, protectedId?: string): Vertex | undefined {
     if (this.open.has(vertex.id) || this.objection(vertex) !== undefined) return undefined
     this.open.set(vertex.id, vertex)
     const limit = openProposalsMax(this.epoch.members.length)
     if (this.open.size <= limit) return undefined
-    const own = [...this.open.values()].filter(({ proposer }) => proposer === vertex.proposer)
+    const own = [...this.open.values()].filter(
+      ({ proposer, key }) =>
+        proposer === vertex.proposer && isHousekeeping(key) === isHousekeeping(vertex.key),
+    )
     if (own.length <= limit) return undefined
     const [oldest = vertex] = own.filter(({ id }) => id !== protectedId).sort((a, b) => a.timeMs - b.timeMs)
     this.open.delete(oldest.id)
@@ -202,5 +235,6 @@ function isValid(key: string, value: unknown): boolean {
   if (key === 'owner') return value === null || isPeerId(value as string)
   if (key.startsWith('ban/')) return typeof value === 'boolean'
   if (key.startsWith('role/')) return isPeerId(key.slice(5)) && (value === null || typeof value === 'string')
+  if (key.startsWith('device/')) return typeof value === 'string' && /^[\w-]{21}[AQgw]$/.test(value)
   return key !== 'founding'
 }

@@ -11,6 +11,7 @@ export const CALLER_HEADER = 'x-waypost-caller'
 
 export interface Caller {
   readonly peer: string
+  readonly connectionId: string
   /** A keyed hash of the caller's address block. Empty if addresses are not limited. */
   readonly block: string
   /** The pass that was just issued to the caller, or an empty string. */

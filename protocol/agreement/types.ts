@@ -17,6 +17,8 @@ export interface Vertex {
    * Owner, ban and role values are decoded, while all other values stay CBOR-encoded.
    */
   readonly value: unknown
+  /** In a list of members, the device that votes for each member, in the order of the list. See `Ledger.deviceOf`. */
+  readonly devices?: readonly string[]
   readonly bytes: Uint8Array
 }
 
@@ -68,6 +70,8 @@ export type Message =
   | { readonly kind: 'sync'; readonly number: number; readonly takesCheckpoint: boolean }
   /** Ends the edge's response to `sync`, and carries the number of the decision in progress. */
   | { readonly kind: 'head'; readonly number: number; readonly isFull: boolean }
+  /** Tells a proposer whether the sender approves its proposal. It travels over a link, so the edge cannot forge it. */
+  | { readonly kind: 'answer'; readonly vertex: string; readonly isApproved: boolean }
 
 /** The round number of the edge's final offer for a decision in a large agreement. */
 export const FINAL_ROUND = 2 ** 31

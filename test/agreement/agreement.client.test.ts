@@ -78,17 +78,70 @@ it('lets the founder add members who can then make decisions, and lets a new pee
   expect((await openAgreement(room)).get('colour')?.id).toBe(decision.id)
 })
 
-it('accepts only one of two competing proposals for a key, and leaves an unapproved proposal open', async () => {
+it('accepts only one of two competing proposals for a key, and stops asking about the other', async () => {
   const asked: OpenProposal[] = []
-  const approve = (proposal: OpenProposal) => asked.push(proposal) > 0 && proposal.value !== 'refused'
+  const approve = (proposal: OpenProposal) => asked.push(proposal) > 0
   const {
     agreements: [ada, bob],
   } = await agree(3, () => ({ approve }))
   expect(ada.id).toBe(bob.id)
-  expect(await codeOf(ada.propose('dish', 'refused', { timeoutMs: 300 }))).toBe('timeout')
   const codes = await Promise.all([codeOf(ada.propose('dish', 'soup')), codeOf(bob.propose('dish', 'rice'))])
   expect(codes.sort()).toEqual(['declined', 'none'])
   await expect.poll(() => asked.every(({ signal }) => signal.aborted)).toBe(true)
+})
+
+it('reports a rejection with its tally, and never asks about that proposal again', async () => {
+  const no = Promise.withResolvers<boolean>()
+  const asked: OpenProposal[] = []
+  const approve = (at: number) => (proposal: OpenProposal) =>
+    asked.push(proposal) > 0 && (at === 2 && proposal.value === 'soup' ? no.promise : true)
+  const { members, rooms, agreements } = await agree(3, (at) => ({ approve: approve(at) }))
+  const [ada, bob] = agreements
+  const keys: string[] = []
+  bob.on('decision', ({ key }) => keys.push(key))
+  const outcome = ada.propose('dish', 'soup').catch((error) => error)
+  await ada.propose('drink', 'tea')
+  no.resolve(false)
+  const { code, message, tally } = await outcome
+  expect([code, message]).toEqual(['rejected', expect.stringContaining('rejected by 1 of 3 members')])
+  expect([tally.yes.toSorted(), tally.no, tally.missing]).toEqual([
+    members.slice(0, 2).sort(),
+    [members[2]],
+    [],
+  ])
+
+  await ada.propose('dish', 'rice')
+  await expect.poll(() => keys).toEqual(['drink', 'dish'])
+  await bob.close()
+  asked.length = 0
+  await openAgreement(rooms[1], { approve: approve(1) })
+  await ada.propose('size', 1)
+  expect(asked.map(({ key }) => key)).toEqual(['size', 'size'])
+})
+
+it('remembers a refusal that is not enough to reject the proposal, and names the members who have not answered', async () => {
+  const asked: string[] = []
+  const refuse = ({ key }: OpenProposal) => asked.push(key) > 0 && key !== 'dish'
+  const late = Promise.withResolvers<boolean>()
+  const options = [
+    {},
+    { approve: refuse },
+    {},
+    { approve: ({ key }: OpenProposal) => key !== 'dish' || late.promise },
+  ]
+  const { members, rooms, agreements } = await agree(4, (at) => options[at] ?? {})
+  const [ada, bob] = agreements
+  await expect(ada.propose('dish', 'soup', { timeoutMs: 2_000 })).rejects.toMatchObject({
+    code: 'timeout',
+    message: expect.stringContaining(`no answer from ${members[3]}`),
+    tally: { no: [members[1]], missing: [members[3]] },
+  })
+  await bob.close()
+  await openAgreement(rooms[1], { approve: refuse })
+  await ada.propose('size', 1)
+  await expect.poll(() => asked).toEqual(['dish', 'size'])
+  late.resolve(true)
+  await expect.poll(() => ada.get('dish')?.value).toBe('soup')
 })
 
 it('halts while over a third of the members are offline, and resumes when one returns with its identity', async () => {
@@ -105,6 +158,10 @@ it('halts while over a third of the members are offline, and resumes when one re
   await agreement.propose('first', 1)
   await bob.waypost.close()
   await expect.poll(() => agreement.error?.code).toBe('too-few-peers')
+  expect([agreement.missing, agreement.error?.message]).toEqual([
+    [bob.waypost.id],
+    expect.stringContaining(bob.waypost.id),
+  ])
   const second = agreement.propose('second', 2)
   await openAgreement((await enter()).room)
   expect((await second).number).toBe(2)

@@ -59,7 +59,7 @@ it('sends a new peer a checkpoint with the newest decision for each key, which i
   await open()
   await expect.poll(() => ada.members.length, SLOWLY).toBe(5)
   const last = await ada.propose('key 1', 'newest')
-  expect(await codeOf(ada.propose('supernodes', [], { timeoutMs: 500 }))).toBe('timeout')
+  expect(await codeOf(ada.propose('supernodes', []))).toBe('rejected')
 
   const directory = mkdtempSync(join(tmpdir(), 'waypost-agreement-'))
   onTestFinished(() => rmSync(directory, { recursive: true, force: true }))

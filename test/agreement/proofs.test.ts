@@ -143,6 +143,7 @@ it('round-trips every kind of message, and never throws for truncated or modifie
     { kind: 'sync', number: 3, takesCheckpoint: false },
     { kind: 'sync', number: 3, takesCheckpoint: true },
     { kind: 'head', number: 3, isFull: true },
+    { kind: 'answer', vertex: vertex.id, isApproved: false },
   ]
   const [ledger, random] = [new Ledger(founding), new Random(1)]
   for (const message of messages) {
@@ -168,5 +169,5 @@ it("still requires approval of a proposal in a room, even if the edge claims the
   const member = { machine: { self: cy, ledger }, dispatch: (input: unknown) => given.push(input) }
   const proposals = new Proposals(undefined as never, member as never, () => false)
   await proposals.requestApproval({ ...vertex, proposer: bob })
-  expect(given).toEqual([])
+  expect(given).toEqual([{ kind: 'refused', vertex: vertex.id }])
 })

@@ -1,7 +1,7 @@
 // Tests the rules for proposals, the selection of a network's members, and how a member reacts to individual messages.
 
 import { expect, it } from 'vitest'
-import { Ledger } from '../../protocol/agreement/ledger.ts'
+import { Ledger, ORIGINAL_DEVICE, withdrawalKey } from '../../protocol/agreement/ledger.ts'
 import { LogMachine, type OfferRecord } from '../../protocol/agreement/log/machine.ts'
 import type { MemberEffect } from '../../protocol/agreement/member/types.ts'
 import { type Applicant, nextMembers } from '../../protocol/agreement/network-members.ts'
@@ -282,3 +282,79 @@ it('offers each candidate proposal of a large agreement in turn, even if the log
   }
   expect(offers.map(({ ballot }) => ballot.vertex)).toEqual([...approved, ...approved])
 })
+
+it('signs for only one of two conflicting offers when a member has two devices with separate storage', () => {
+  const [laptop, phone] = [isolatedMember(), isolatedMember()]
+  phone.peer.device = 'phone'
+  phone.world.reload(phone.peer)
+  laptop.dispatch(certificateOf('offer', 0, laptop.first))
+  phone.dispatch(certificateOf('offer', 0, phone.second))
+  phone.dispatch(certificateOf('prepare', 0, phone.second))
+  expect([...laptop.votes(), ...phone.votes()]).toEqual([`prepare ${laptop.first.id}`])
+})
+
+it("moves a vote only at its member's request, and never through a new list of members", () => {
+  const ledger = newLedger()
+  const phone = `${'p'.repeat(21)}A`
+  expect(ledger.objection(vertexOf(ada, `device/${bob}`, phone))).toBe('restricted')
+  expect(ledger.objection(vertexOf(bob, `device/${bob}`, 'not a device'))).toBe('invalid')
+  ledger.append(vertexOf(bob, `device/${bob}`, phone))
+  const listOf = (devices: string[]) => ({ ...vertexOf(ada, 'members', [bob, eve], 1), devices })
+  expect(ledger.objection(listOf([ORIGINAL_DEVICE, phone]))).toBe('conflict')
+  expect(ledger.objection(listOf([phone, phone]))).toBeUndefined()
+  ledger.append(listOf([phone, phone]))
+  expect([ada, bob, eve].map((peer) => ledger.deviceOf(peer))).toEqual([undefined, phone, phone])
+})
+
+it('lets only the proposer withdraw a proposal, which then stays closed even under new members', () => {
+  const ledger = newLedger()
+  const proposals = Array.from({ length: 8 }, (_, at) => vertexOf(ada, `key ${at}`, at))
+  const target = proposals[7] as Vertex
+  for (const vertex of proposals) ledger.add(vertex)
+  expect(ledger.objection(vertexOf(bob, withdrawalKey(target), null))).toBe('restricted')
+  const withdrawal = vertexOf(ada, withdrawalKey(target), null)
+  expect(ledger.add(withdrawal)).toBeUndefined()
+  expect(ledger.append(withdrawal)).toEqual([target])
+  ledger.append(vertexOf(ada, 'members', [ada], 1))
+  expect(ledger.objection(target)).toBe('withdrawn')
+})
+
+it('counts refusals only from members, and once for each member', () => {
+  const { world, peer, effects } = isolatedMember()
+  const vertex = world.vertex(peer.id, 0, 'key', 1)
+  world.dispatch(peer, { kind: 'propose', vertex })
+  const refuse = (from: string) => {
+    world.dispatch(peer, {
+      kind: 'message',
+      from,
+      message: { kind: 'answer', vertex: vertex.id, isApproved: false },
+    })
+    return effects.some(({ kind }) => kind === 'withdraw')
+  }
+  expect([EDGE, 'peer 4', 'peer 1', 'peer 1', 'peer 2'].map(refuse)).toEqual([
+    false,
+    false,
+    false,
+    false,
+    true,
+  ])
+})
+
+it.each([4, 70])(
+  'withdraws a refused proposal among %i members, even if the refusals are lost at first',
+  (members) => {
+    const world = new World({ members, hostile: 0 }, new Random(1))
+    const [proposer] = world.peers as [Peer]
+    const vertex = world.vertex(proposer.id, 0, 'key', 1)
+    world.withdraws = true
+    world.approves = (peer) => world.peers.indexOf(peer) < members / 2
+    world.dispatch(proposer, { kind: 'propose', vertex })
+    world.moveTo(proposer, 1)
+    world.queue.runs(2_000)
+    world.reload(proposer)
+    world.moveTo(proposer, 0)
+    world.queue.runs(20_000)
+    expect(world.decisions.map(({ vertex }) => vertex.key)).toEqual([withdrawalKey(vertex)])
+    expect(world.peers.filter(({ machine }) => machine?.ledger.open.size)).toEqual([])
+  },
+)

@@ -40,6 +40,7 @@ async function parseVertex(bytes: Buffer) {
   take(8 + 4)
   const key = counted(1).toString()
   const value = counted(2)
+  counted(2)
   take(KEY + SIGNATURE)
   need(isDone())
   return { id: await sha256(bytes), agreement, key, value }

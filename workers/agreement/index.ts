@@ -86,6 +86,7 @@ async function openLog(c: EdgeContext): Promise<Response> {
     return refuseUpgrade(request, 'not-allowed', 0, c.req.query('tag') ? NOT_FOR_PASSWORDS : NOT_LISTED)
   const caller: Caller = {
     peer: peerIdText(c.get('join').peer),
+    connectionId: toBase64url(c.get('join').session),
     block: await blockOf(c),
     pass: c.get('newPass') ?? '',
   }

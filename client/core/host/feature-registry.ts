@@ -295,7 +295,7 @@ function isForFeatures({ isReachable, isVisible, via }: PeerLink): boolean {
   return isReachable && (isVisible || via === 'direct')
 }
 
-function restrictedIdentity({ id, bytes, session, connectionId, key }: Identity): FeatureHost['self'] {
+function restrictedIdentity({ sessionSecret, featureKey, key, ...rest }: Identity): FeatureHost['self'] {
   const sign = async (context: Uint8Array, message: Uint8Array) => {
     if (Object.values(CONTEXTS).some((reserved) => equalBytes(reserved, context)))
       throw new RangeError(
@@ -303,7 +303,7 @@ function restrictedIdentity({ id, bytes, session, connectionId, key }: Identity)
       )
     return key.sign(context, message)
   }
-  return { id, bytes, session, connectionId, key: { publicKey: key.publicKey, sign } }
+  return { ...rest, key: { publicKey: key.publicKey, sign } }
 }
 
 function unreachable(to: Endpoint | PeerId): WaypostError {

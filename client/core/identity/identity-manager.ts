@@ -23,8 +23,9 @@ import type { StorageCrypto } from '../../../protocol/core/identity/storage/pass
 import type { Identities, PersistentIdentity } from '../api.ts'
 import { checkOptions } from '../base/options.ts'
 import type { IdentityChoice } from '../base/types.ts'
+import { withDeviceSession } from './device-session.ts'
 import { type Database, type Device, encryptedStorage, type StoredIdentity } from './encrypted-storage.ts'
-import { type OpenIdentity, openSuite, withSession } from './identity.ts'
+import { type OpenIdentity, openSuite } from './identity.ts'
 import { rootFromSecret } from './identity-secret.ts'
 import { browserDevice } from './indexeddb.ts'
 import { PassStore } from './pass-store.ts'
@@ -103,11 +104,11 @@ export async function openPersistentIdentity(
     }
     const stored = await database.identity()
     const secrets = await secretsOf(device, cryptography, name, stored, passphrase)
+    const storage = await encryptedStorage(cryptography, secrets.store, database)
     const identity = {
-      ...(await withSession(suite, await identityFromRoot(suite, secrets.root))),
+      ...(await withDeviceSession(suite, secrets, storage)),
       featureKey: await suite.hash.hmac(secrets.root, FEATURE_KEY_LABEL),
     }
-    const storage = await encryptedStorage(cryptography, secrets.store, database)
     wipe(secrets)
     return { identity, storage, passes: new PassStore(storage), release: storage.close }
   } catch (problem) {

@@ -36,6 +36,11 @@ export interface Identity {
   readonly sessionSecret: Uint8Array
   /** Features derive their secrets from this key. Only a persistent identity has one. */
   readonly featureKey?: Uint8Array
+  /**
+   * Resolves to true if a current or past connection id of this identity belongs to this device. No two devices get true for the same id.
+   * An ephemeral identity lacks this method, because it has only one device.
+   */
+  readonly isOwnConnection?: ((connectionId: string) => Promise<boolean>) | undefined
 }
 
 /** An identity that is in use by this client, together with its storage. Several tabs may have the same identity open. */

@@ -9,14 +9,15 @@ import { fromBase64url, toBase64url } from '../../core/base/encoding.ts'
 import { type Hash, SIZES } from '../../core/crypto/suite.ts'
 import { peerIdOf } from '../../core/identity/keys.ts'
 import { type PeerId, parsePeerId, peerIdCodec, peerIdText } from '../../core/identity/peer-id.ts'
+import { SESSION_BYTES } from '../../core/wire/frame-registry.ts'
 import { isRuleKey } from '../ledger.ts'
 import { MEMBERS_MAX, RULE_VALUE_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.ts'
 import type { Ballot, Certificate, Message, Signed, Vertex } from '../types.ts'
 
 const VERSION = 1
 export const SIGNED_BYTES = SIZES.signaturePublicKey + SIZES.signature
-/** Maximum number of approvals in one status message. That is enough for two open proposals from each of 500 members. */
-const APPROVALS_MAX = 1_024
+/** Maximum number of approvals in one status message. That is enough for two open proposals and two housekeeping proposals from each of 500 members. */
+const APPROVALS_MAX = 2_048
 
 export const idBytes = (id: string): Uint8Array => fromBase64url(id) as Uint8Array
 const PEER_LIST = t.list(peerIdCodec)
@@ -59,7 +60,7 @@ export function copyOfValue({ key, value }: Vertex): unknown {
   return isRuleKey(key) ? value : decodeCbor(value as Uint8Array)[0]
 }
 
-export type Draft = Pick<Vertex, 'agreement' | 'timeMs' | 'seen' | 'key' | 'value'>
+export type Draft = Pick<Vertex, 'agreement' | 'timeMs' | 'seen' | 'key' | 'value' | 'devices'>
 
 const ID = t.base64url(SIZES.hash)
 const DRAFT_FIELDS = t.record({
@@ -68,6 +69,7 @@ const DRAFT_FIELDS = t.record({
   seen: t.u32,
   key: t.checked(t.sized(t.text, t.u8), (key) => key !== ''),
   value: t.sized(t.rest, t.atMost(t.u16, VALUE_BYTES_MAX)),
+  devices: t.sized(t.list(t.base64url(SESSION_BYTES), { max: MEMBERS_MAX })),
 })
 const DRAFT = t.prefixed(VERSION, DRAFT_FIELDS)
 const VERTEX = t.mapped(t.sized(t.rest), parseVertex, ({ bytes }) => bytes)
@@ -87,6 +89,7 @@ export const MESSAGE = t.union({
   status: { number: t.u32, round: t.u32, approved: t.list(ID, { max: APPROVALS_MAX }) },
   sync: { number: t.u32, takesCheckpoint: t.flag },
   head: { number: t.u32, isFull: t.flag },
+  answer: { vertex: ID, isApproved: t.flag },
 })
 
 /** Recognizes a `sync` message by its type byte alone. That byte is the index of `sync` in `MESSAGE`. */
@@ -94,7 +97,7 @@ export const isSync = (bytes: Uint8Array): boolean => bytes[0] === 4
 
 /** Returns the part of a vertex that its proposer signs. */
 export function encodeDraft(draft: Draft): Uint8Array {
-  return t.encode(DRAFT, { ...draft, value: encodeValue(draft.key, draft.value) })
+  return t.encode(DRAFT, { devices: [], ...draft, value: encodeValue(draft.key, draft.value) })
 }
 
 /** Returns the bytes that a vote signs. `scope` is the id of the epoch or of the agreement. */
@@ -123,6 +126,7 @@ function withSortedVotes(certificate: Certificate): Certificate {
 function parseVertex(source: Uint8Array): Omit<Vertex, 'id' | 'proposer'> {
   const bytes = source.slice()
   const draft = t.decode(DRAFT, bytes.subarray(0, -SIGNED_BYTES))
+  if (draft.devices.length > 0 && !isList(draft.key)) t.badValue()
   return { ...draft, value: decodeValue(draft.key, draft.value), bytes }
 }
 

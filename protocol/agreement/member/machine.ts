@@ -1,10 +1,13 @@
 // The state machine of a peer in an agreement. Every peer follows the decisions, and members also vote. A peer communicates through the
 // edge, and falls back on direct links to the other members when decisions stall. The voting rules themselves are in two-phase.ts and
 // three-phase.ts.
+//
+// Refusals are not binding, because a malicious member can refuse and then vote, and a later list of members can approve. A proposer that
+// has collected enough refusals therefore proposes to withdraw its proposal, which counts as rejected only once that is decided.
 
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
-import type { Epoch, Ledger } from '../ledger.ts'
+import { type Epoch, type Ledger, withdrawalKey } from '../ledger.ts'
 import { LEADER_TIMEOUT_MAX_MS, LEADER_TIMEOUT_MS } from '../limits.ts'
 import { type Certificate, EDGE, MEMBERS, type Message, type Vertex } from '../types.ts'
 import { ThreePhase } from './three-phase.ts'
@@ -38,7 +41,12 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #effects: MemberEffect[] = []
   /** The persisted voting state. Undefined while another tab of this peer is responsible for voting. */
   #record: VotingRecord | undefined
+  /** The name under which this device holds the member's vote, or last held it. */
+  #device: string | undefined
   #voting: Voting | undefined
+  /** The members' answers to each of our proposals, and our own answer to each open proposal. */
+  readonly #answers = new WeakMap<Vertex, Map<string, boolean>>()
+  readonly #ownAnswers = new WeakMap<Vertex, boolean>()
   #partners: { readonly epoch: Epoch; readonly peers: string[] } | undefined
   /** The edge's newest offers for the current decision and for the previous one. */
   #edgeOffers: (Certificate | undefined)[] = []
@@ -72,6 +80,14 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     return atMs === NEVER ? undefined : atMs
   }
 
+  /** Returns the members who approved one of our proposals, who refused it, and who have not answered. */
+  tallyOf(vertex: Vertex): Record<'yes' | 'no' | 'missing', string[]> {
+    const answers = this.#answers.get(vertex)
+    const who = (answer?: boolean) =>
+      this.ledger.epoch.members.filter((peer) => answers?.get(peer) === answer)
+    return { yes: who(true), no: who(false), missing: who(undefined) }
+  }
+
   emit(effect: MemberEffect): void {
     this.#effects.push(effect)
   }
@@ -97,13 +113,20 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
         return this.#open(input.vertex, nowMs)
       }
       case 'approved':
-        if (!this.ledger.open.has(input.vertex)) return
+      case 'refused': {
+        const vertex = this.ledger.open.get(input.vertex)
+        if (vertex === undefined) return
+        this.#ownAnswers.set(vertex, input.kind === 'approved')
+        this.#sendAnswer(vertex)
+        this.#expectProgress(nowMs)
+        if (input.kind === 'refused') return this.emit({ kind: 'saveRefusal', vertex })
         this.approved.add(input.vertex)
         this.#sendStatus(EDGE)
-        if (this.#isStalled) this.#sendStatus(MEMBERS)
-        return this.#expectProgress(nowMs)
+        return this.#isStalled ? this.#sendStatus(MEMBERS) : undefined
+      }
       case 'restore':
         this.#record = input.record
+        this.#device = input.device
         this.#begin(nowMs)
         return this.#sync()
       case 'edge':
@@ -119,6 +142,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #receiveMessage(from: string, message: Message, nowMs: number): void {
     const { ledger } = this
     if (message.kind === 'head') return from === EDGE ? this.#receiveHead(message.number, nowMs) : undefined
+    if (message.kind === 'answer') return this.#receiveAnswer(from, message.vertex, message.isApproved)
     // In a large agreement, proposals are accepted only from the edge. Over direct links, a proposer could replace its proposal
     // at some members but not at others.
     const mayOpen = from === EDGE || !ledger.epoch.isLarge
@@ -139,6 +163,24 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     if (isDecision) return this.#decide(from, message, nowMs)
     if (isOffer && mayOpen) this.#open(message.vertex, nowMs)
     if (message.kind !== 'status' || ledger.epoch.has(from)) this.#dispatchToVoting(from, message, nowMs)
+  }
+
+  #receiveAnswer(from: string, id: string, isApproved: boolean): void {
+    const { open, epoch } = this.ledger
+    const vertex = open.get(id)
+    if (vertex?.proposer !== this.self || !epoch.has(from)) return
+    this.#answers.set(vertex, (this.#answers.get(vertex) ?? new Map()).set(from, isApproved))
+    if (isApproved || epoch.members.length - this.tallyOf(vertex).no.length >= epoch.quorum) return
+    if (!this.#ownProposals().some(({ key }) => key === withdrawalKey(vertex)))
+      this.emit({ kind: 'withdraw', vertex })
+  }
+
+  /** In a large agreement only refusals are sent, because each link to the proposer costs a handshake. */
+  #sendAnswer(vertex: Vertex): void {
+    const isApproved = this.#ownAnswers.get(vertex)
+    if (isApproved === undefined || this.#voting === undefined || (isApproved && this.ledger.epoch.isLarge))
+      return
+    this.#send(vertex.proposer, { kind: 'answer', vertex: vertex.id, isApproved })
   }
 
   #dispatchToVoting(from: string, message: Message, nowMs: number): void {
@@ -238,13 +280,13 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#planGossip(nowMs)
   }
 
-  /** Starts voting on the current decision, unless this peer has already voted on a later one. */
+  /** Starts voting on the current decision, unless this peer has already voted on a later one or another device holds its vote. */
   #begin(nowMs: number): void {
     const { number, epoch, open } = this.ledger
     const wasVoting = this.#voting !== undefined
     const saved = this.#record
     this.#voting = undefined
-    if (saved !== undefined && saved.number <= number && epoch.has(this.self)) {
+    if (saved !== undefined && saved.number <= number && this.ledger.deviceOf(this.self) === this.#device) {
       const record = saved.number === number ? saved : { number, round: 0 }
       this.#voting = epoch.isLarge ? new ThreePhase(this, record) : new TwoPhase(this, record)
       if (!wasVoting) for (const vertex of open.values()) this.emit({ kind: 'requestApproval', vertex })
@@ -266,6 +308,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     if (!this.#hasWork()) return
     this.#timeoutAtMs = nowMs + Math.min(LEADER_TIMEOUT_MS * 1.25 ** this.#timeouts++, LEADER_TIMEOUT_MAX_MS)
     this.#voting?.timeOut()
+    for (const vertex of this.ledger.open.values()) this.#sendAnswer(vertex)
     if (this.ledger.epoch.isLarge) {
       this.#planGossip(nowMs)
       return this.#sendStatus(EDGE)
@@ -303,7 +346,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   }
 
   #hasWork(): boolean {
-    return this.approved.size > 0 || this.#voting?.isBusy === true || this.#ownProposals().length > 0
+    const hasAnswered = [...this.ledger.open.values()].some((vertex) => this.#ownAnswers.has(vertex))
+    return hasAnswered || this.#voting?.isBusy === true || this.#ownProposals().length > 0
   }
 
   #ownProposals(): readonly Vertex[] {

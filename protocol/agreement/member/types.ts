@@ -16,9 +16,9 @@ export interface VotingRecord {
 export type MemberInput =
   | { readonly kind: 'message'; readonly from: string; readonly message: Message }
   | { readonly kind: 'propose'; readonly vertex: Vertex }
-  | { readonly kind: 'approved'; readonly vertex: string }
-  /** Lets this tab vote. Before this input, the tab only follows the decisions. */
-  | { readonly kind: 'restore'; readonly record: VotingRecord }
+  | { readonly kind: 'approved' | 'refused'; readonly vertex: string }
+  /** Lets this tab vote whenever the member's vote is on `device`. Before this input, the tab only follows the decisions. */
+  | { readonly kind: 'restore'; readonly record: VotingRecord; readonly device: string }
   | { readonly kind: 'edge'; readonly isConnected: boolean }
   | { readonly kind: 'wake' }
 
@@ -28,8 +28,12 @@ export type MemberEffect =
   | { readonly kind: 'vote'; readonly to: string; readonly ballot: Ballot }
   /** Store the record, and wait for the write to finish before running the next effect. */
   | { readonly kind: 'save'; readonly record: VotingRecord }
-  /** Request the application's approval, and dispatch `approved` if it is granted. */
+  /** Request the application's approval, and dispatch `approved` or `refused`. */
   | { readonly kind: 'requestApproval'; readonly vertex: Vertex }
+  /** Remember the refusal, so that the application is not asked again after a reload. */
+  | { readonly kind: 'saveRefusal'; readonly vertex: Vertex }
+  /** So many members have refused our proposal that the rest are not a quorum. Propose its withdrawal. */
+  | { readonly kind: 'withdraw'; readonly vertex: Vertex }
   /** The host must also store the certificate, because a member that has voted on the next decision can no longer vote on this one. */
   | { readonly kind: 'decided'; readonly certificate: Certificate }
   | { readonly kind: 'closed'; readonly vertex: Vertex; readonly objection: Objection | undefined }

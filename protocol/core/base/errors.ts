@@ -20,6 +20,7 @@ export const HINTS = {
   'queue-full': 'Await each `send` before the next.',
   'peer-unreachable': 'The peer is offline. To reach offline peers, use an `identity` and `waypost.channel`.',
   declined: 'The peer rejected the request, or could not answer it.',
+  rejected: 'See `tally`.',
   reset: 'The peer aborted the stream. `cause` holds the code that it gave.',
   'mailbox-full': 'Try again after the peer has come online and read its mail.',
   'not-found': 'No peer provides this content at the moment. Try again later.',
@@ -62,6 +63,8 @@ export class WaypostError extends Error {
   readonly retryAfterMs: number | undefined
   /** Set when sending mail times out. Later `receipt` events for that message carry this `id`. */
   readonly messageId: string | undefined
+  /** Set when a proposal in an agreement is `rejected` or times out. It lists the members who approved, refused, or have not answered. */
+  declare readonly tally?: Readonly<Record<'yes' | 'no' | 'missing', readonly string[]>>
 
   constructor(
     code: ErrorCode,

@@ -3,7 +3,13 @@
 // Signatures are simulated: a vote carries its signer's name, and only this file creates votes in the name of an honest member. An attacker
 // therefore sees every vote that was signed, but cannot forge any. Bandwidth and verification time are not simulated.
 
-import { Epoch, Ledger } from '../../../protocol/agreement/ledger.ts'
+import {
+  Epoch,
+  isHousekeeping,
+  Ledger,
+  ORIGINAL_DEVICE,
+  withdrawalKey,
+} from '../../../protocol/agreement/ledger.ts'
 import { SIGNERS_MAX } from '../../../protocol/agreement/limits.ts'
 import { isForSigners, LogMachine } from '../../../protocol/agreement/log/machine.ts'
 import { MemberMachine } from '../../../protocol/agreement/member/machine.ts'
@@ -33,6 +39,8 @@ export interface Peer {
   /** The member's machine, or undefined for a hostile member. */
   machine: MemberMachine | undefined
   record: VotingRecord
+  /** The name of the device that runs the machine. */
+  device: string
   wakeAtMs: number
   /** The peer's side in a network partition. The edge is on side 0. */
   side: number
@@ -86,6 +94,8 @@ export class World {
   readonly decisions: Certificate[] = []
   adversary: Adversary | undefined
   approves: (peer: Peer, vertex: Vertex) => boolean = () => true
+  /** Whether proposers withdraw a proposal that too many members have refused. */
+  withdraws = false
   observe: (peer: Peer, effect: MemberEffect) => void = () => {}
   readonly #options: WorldOptions
   readonly #log: LogMachine
@@ -107,6 +117,7 @@ export class World {
         latencyMs,
         machine: undefined,
         record: { number: 0, round: 0 },
+        device: ORIGINAL_DEVICE,
         wakeAtMs: NEVER,
         side: 0,
       }
@@ -133,7 +144,7 @@ export class World {
       this.random.unit(),
     )
     for (const message of saved) this.dispatch(peer, { kind: 'message', from: EDGE, message })
-    this.dispatch(peer, { kind: 'restore', record: peer.record })
+    this.dispatch(peer, { kind: 'restore', record: peer.record, device: peer.device })
     this.dispatch(peer, { kind: 'edge', isConnected: peer.side === 0 })
   }
 
@@ -192,9 +203,14 @@ export class World {
     if (effect.kind === 'send') return this.#sendAll(peer, machine, effect.to, effect.message)
     if (effect.kind === 'save') peer.record = effect.record
     else if (effect.kind === 'decided') this.decisions[effect.certificate.number - 1] ??= effect.certificate
-    else if (effect.kind === 'requestApproval' && this.approves(peer, effect.vertex))
-      this.queue.after(1, () => this.dispatch(peer, { kind: 'approved', vertex: effect.vertex.id }))
-    else if (
+    else if (effect.kind === 'requestApproval') {
+      const kind =
+        isHousekeeping(effect.vertex.key) || this.approves(peer, effect.vertex) ? 'approved' : 'refused'
+      this.queue.after(1, () => this.dispatch(peer, { kind, vertex: effect.vertex.id }))
+    } else if (effect.kind === 'withdraw') {
+      const vertex = this.vertex(peer.id, machine.ledger.number - 1, withdrawalKey(effect.vertex), null)
+      if (this.withdraws) this.queue.after(0, () => this.dispatch(peer, { kind: 'propose', vertex }))
+    } else if (
       effect.kind === 'vote' &&
       (effect.ballot.phase !== 'commit' || this.isSigner(peer.id, effect.ballot.number))
     ) {

@@ -1,8 +1,8 @@
 // An identity is stored as two secrets, which are encrypted with a device key. In a browser, scripts cannot export that key. A
 // locked identity's secrets are first encrypted with its passphrase.
 //
-//   sealed   iv 12 ‖ AES-256-GCM( secrets 64, or 100 if encrypted with a passphrase ) 16
-//   secrets  root seed 32 ‖ storage key 32
+//   sealed   iv 12 ‖ AES-256-GCM( secrets 65, or 101 if encrypted with a passphrase ) 16
+//   secrets  root seed 32 ‖ storage key 32 ‖ is original 1
 //
 // We use AES-GCM because every WebCrypto implementation offers non-extractable keys for it. The id, the name and the
 // lock flag are authenticated, so a record cannot be opened under another name. The storage key is random and is not part of any backup.
@@ -18,6 +18,8 @@ import { LOCKED_OVERHEAD_BYTES, lockBox, type StorageCrypto, unlockBox } from '.
 export interface Secrets {
   readonly root: Uint8Array
   readonly store: Uint8Array
+  /** True if the root was generated on this device. At most one device of an identity is the original, and a derived identity has none. */
+  readonly isOriginal: boolean
 }
 
 /** The public part of a stored identity. */
@@ -29,10 +31,10 @@ export interface IdentityMetadata {
 }
 
 const STORE_KEY_BYTES = 32
-const SECRETS_BYTES = ROOT_SEED_BYTES + STORE_KEY_BYTES
+const SECRETS_BYTES = ROOT_SEED_BYTES + STORE_KEY_BYTES + 1
 
-export function newSecrets(random: (length: number) => Uint8Array, root = random(ROOT_SEED_BYTES)): Secrets {
-  return { root, store: random(STORE_KEY_BYTES) }
+export function newSecrets(random: (length: number) => Uint8Array, root?: Uint8Array): Secrets {
+  return { root: root ?? random(ROOT_SEED_BYTES), store: random(STORE_KEY_BYTES), isOriginal: !root }
 }
 
 export function sealedBytes(locked: boolean): number {
@@ -48,7 +50,7 @@ export async function sealSecrets(
   passphrase: string | undefined,
 ): Promise<Uint8Array> {
   const bound = boundTo(metadata)
-  const plain = concat([secrets.root, secrets.store])
+  const plain = concat([secrets.root, secrets.store, Uint8Array.of(Number(secrets.isOriginal))])
   const inner = passphrase === undefined ? plain : await lockBox(storageCrypto, passphrase, bound, plain)
   const iv = storageCrypto.suite.random(SIZES.nonce)
   const sealed = await storageCrypto.subtle.encrypt(gcm(iv, bound), deviceKey, inner)
@@ -80,7 +82,8 @@ export async function openSecrets(
   if (!metadata.locked && passphrase !== undefined) return 'wrong-passphrase'
   const plain = passphrase === undefined ? inner : await unlockBox(storageCrypto, passphrase, bound, inner)
   if (plain === undefined) return 'wrong-passphrase'
-  const secrets = { root: plain.slice(0, ROOT_SEED_BYTES), store: plain.slice(ROOT_SEED_BYTES) }
+  const [root, store] = [plain.slice(0, ROOT_SEED_BYTES), plain.slice(ROOT_SEED_BYTES, -1)]
+  const secrets = { root, store, isOriginal: plain.at(-1) === 1 }
   inner.fill(0)
   plain.fill(0)
   return secrets
