@@ -1,6 +1,9 @@
 // Opens the features that are listed in features.ts. This module is loaded together with those features.
 
+import { orAborted } from '../protocol/core/base/promises.ts'
 import type { Waypost } from './core/api.ts'
+import type { WaypostClient } from './core/client.ts'
+import { restoreBlocked } from './core/room/blocked-peers.ts'
 import * as features from './features.ts'
 
 /** Opens all features that are not yet in `opened`. If one fails, the others still open, and the call then rejects with that error. */
@@ -13,4 +16,14 @@ export async function openFeatures(waypost: Waypost, opened: Set<unknown>): Prom
     }),
   )
   for (const result of results) if (result.status === 'rejected') throw result.reason
+}
+
+/** Resolves when a client with a persistent identity may be handed to the application. Closes the client if that fails. */
+export async function started(client: WaypostClient, signal = new AbortController().signal): Promise<void> {
+  try {
+    await orAborted(Promise.all([restoreBlocked(client), client.features?.extensions.ready]), signal)
+  } catch (problem) {
+    await client.close()
+    throw problem
+  }
 }

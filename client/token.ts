@@ -34,11 +34,11 @@ export async function createToken(secret: string, access: Access): Promise<strin
     )
   const problem = accessProblem(access)
   if (problem !== undefined) throw new TypeError(`createToken: ${problem}`)
-  const { userId: sub, expiresAt, ...rest } = access
+  const { userId: sub, expiresAt, issuedAt = new Date(), ...rest } = access
   const exp = Math.floor((expiresAt?.getTime() ?? Date.now() + LIFETIME_MS) / 1_000)
   const parts = [
     { alg: 'HS256', typ: 'JWT' },
-    { ...rest, sub, exp, aud: TOKEN_AUDIENCE, jti: crypto.randomUUID() },
+    { ...rest, sub, exp, iat: issuedAt.getTime() / 1_000, aud: TOKEN_AUDIENCE, jti: crypto.randomUUID() },
   ]
   const signed = parts.map((part) => base64url(bytesOf(JSON.stringify(part)))).join('.')
   const token = `${signed}.${await hmac(secret, signed)}`

@@ -82,6 +82,13 @@ export interface ConnectOptions extends CallOptions {
    * const waypost = await connect('/edge', { token: () => fetch('/api/token') })
    */
   token?(room?: string, document?: string): string | Response | Promise<string | Response>
+  /**
+   * Lets this client take the place of something that the user has lost. Pass it only after the user has agreed, and only once.
+   *
+   * After `identity-conflict`, `identity: true` makes this client's identity the user's, and the edge refuses the previous one from then on.
+   * After `too-many-devices`, `device: true` removes the device that was seen least recently. `note` is reserved for `replaceIdentity()`.
+   */
+  readonly replace?: { readonly identity?: boolean; readonly device?: boolean; readonly note?: Uint8Array }
   /** Never connect directly, so that peers do not learn this device's address. Default: false. */
   readonly relayOnly?: boolean
   /** Use these STUN and TURN servers instead of the edge's. */
@@ -93,6 +100,11 @@ export interface ConnectOptions extends CallOptions {
 export interface Waypost extends Closable {
   /** This client's id, which other peers use to address it. */
   readonly id: PeerId
+  /**
+   * The user for whom a closed edge has enrolled this client's persistent identity. It is stored with the identity, so it is also known
+   * offline. It is undefined for an ephemeral identity, on an open edge, and until this device has reached the edge once.
+   */
+  readonly userId: string | undefined
   /** Distinguishes this client from the identity's other tabs and devices. Other peers see it as `peer.connectionId`. */
   readonly connectionId: string
   /**
@@ -134,6 +146,10 @@ export interface Waypost extends Closable {
 
 export interface ClientEvents {
   status(status: Status): void
+  /** The client has closed. `error` says why, such as `device-removed`. It is undefined after your own call of `close()`. */
+  close(error: WaypostError | undefined): void
+  /** A user whom this device has looked up before now has another identity, and so another safety number. */
+  keychange(change: { readonly userId: string; readonly id: PeerId; readonly previousId: PeerId }): void
 }
 
 export interface Status {

@@ -3,6 +3,7 @@
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import type { DeclineReason } from '../../protocol/core/wire/frame-registry.ts'
+import type { ConnectOptions } from './api.ts'
 import { Failures } from './base/failures.ts'
 import type { IdentityChoice } from './base/types.ts'
 import { Edges } from './edge/edges.ts'
@@ -19,6 +20,7 @@ export interface ClientOptions {
   readonly iceServers: readonly IceServer[] | undefined
   readonly traceparent: (() => string | undefined) | undefined
   readonly tokens?: Tokens | undefined
+  readonly replace?: ConnectOptions['replace']
 }
 
 export interface ClientParts extends OpenIdentity, ClientOptions {

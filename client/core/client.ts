@@ -86,7 +86,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   presenceVersion = 0
   readonly views = new Map<string, RoomView<Fields>>()
   readonly channels = new Channels<Contact>(this)
-  readonly #listeners = new Listeners<ClientEvents>('waypost', ['status'])
+  readonly listeners = new Listeners<ClientEvents>('waypost', ['status', 'keychange', 'close'])
   readonly #leaving = new Map<ActiveRoom, Promise<void>>()
   readonly #openFeatures: () => Promise<unknown>
   #loadTimer: ReturnType<typeof setTimeout> | undefined
@@ -110,15 +110,16 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     parts.edges.events.add('moved', () => this.#networkChanged('moved'))
     parts.edges.events.add('online', this.#statusChanged)
     parts.edges.events.add('outage', () => void this.loadFeatures()) // A feature may know of other edges to fail over to.
-    const close = () => this.#close()
+    const close = () => this.close()
     this.api = {
       id: parts.identity.id,
+      userId: undefined,
       connectionId: parts.identity.connectionId,
       join: (name, options) => this.#join(name, options),
       channel: (name, options?: ChannelOptions<never>) => this.channels.open(name, options),
       block: (peer, isBlocked = true) => block(this, peer, isBlocked),
       status: () => statusOf(this),
-      on: (event, listener) => this.#listeners.add(event, listener),
+      on: (event, listener) => this.listeners.add(event, listener),
       close,
       [Symbol.asyncDispose]: close,
     } as Waypost
@@ -133,7 +134,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   dropped = (reason: DropReason): void => this.drops.count(reason)
 
   readonly #statusChanged = oncePerMicrotask(() => {
-    if (this.#listeners.has('status')) this.#listeners.emit('status', statusOf(this))
+    if (this.listeners.has('status')) this.listeners.emit('status', statusOf(this))
   })
 
   /** Opens the features that every client has. If any fail to open, the next call tries again. */
@@ -390,7 +391,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   // ---- closing -------------------------------------------------------------------------------------------------------
 
   /** Closes the client. It waits up to a second for our last messages to be delivered before it leaves each room. */
-  async #close(): Promise<void> {
+  async close(error?: WaypostError): Promise<void> {
     if (this.#isClosed) return
     this.#isClosed = true
     this.parts.failures.isClosed = true
@@ -406,6 +407,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     this.parts.edges.close()
     this.links.close()
     await this.parts.release()
+    this.listeners.emit('close', error)
   }
 }
 

@@ -13,6 +13,8 @@ export interface Extensions extends DirectExtensions {
   readonly messageRouter?: MessageRouter
   /** Controls when streams may send. This applies to the streams of the application and of all features. */
   readonly streamShaper?: StreamShaper
+  /** `connect()` waits for this, and fails if it rejects. It must be supplied as soon as the feature is opened. */
+  readonly ready?: Promise<void>
   /** Implements `room.addMedia`. Resolves to a function that stops sharing the stream. */
   addMedia?(room: Room, stream: MediaStream, to: To | undefined): Promise<() => void>
   /** Returns true while the feature has latency-sensitive traffic that does not pass through the links. */

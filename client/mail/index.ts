@@ -1,7 +1,7 @@
 // The mail feature, which delivers messages to peers that are offline.
 
-import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { hostOf, type Waypost } from '../core/index.ts'
+import { usersOf } from '../users/index.ts'
 import { routerOf } from './channel-router.ts'
 import type { MailStatus } from './mail.ts'
 
@@ -23,18 +23,14 @@ export async function openMail(waypost: Waypost): Promise<void> {
   if (!host.isPersistent) return
   const router = routerOf(host)
   try {
-    const { Mail } = await import('./mail.ts')
-    const mail = new Mail(host)
+    const users = usersOf(waypost)
+    // A device that the edge refuses to enrol must not open a mailbox.
+    const [{ Mail }] = await Promise.all([import('./mail.ts'), users.ready])
+    const mail = new Mail(host, users)
     host.showStatus(() => mail.status)
     host.onClose(() => mail.close())
   } catch (error) {
     router.problem = error
     throw error
   }
-}
-
-/** Resolves to the id by which the edge identifies this device's mailbox. */
-export async function deviceOf(waypost: Waypost): Promise<string> {
-  const { openDeviceId } = await import('./mail.ts')
-  return peerIdText(await openDeviceId(hostOf(waypost, 'mail')))
 }

@@ -4,7 +4,7 @@
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import type { WaypostError } from '../../protocol/core/base/errors.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { mailSubprotocols } from '../../protocol/mail/frames.ts'
 import { MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../../protocol/mail/limits.ts'
@@ -34,6 +34,8 @@ export type MailboxState = 'connecting' | 'open' | 'superseded' | 'failed'
 export interface MailboxesListener {
   /** Called when the current edge refuses the user. */
   denied(error: WaypostError): void
+  /** Called when an edge has closed the mailbox's socket for good. */
+  ended(error: WaypostError): void
   /** Called when the mailbox at the current edge connects. */
   opened(): void
   received(envelopes: readonly ReceivedEnvelope[]): void
@@ -187,7 +189,10 @@ export class Mailboxes {
       received: (bytes) => client.receive(bytes),
       passWanted: () => client.requestPass(),
       lost: () => markLost(mailbox, undefined, socket.cause),
-      ended: (_, reason) => {
+      ended: (error, reason) => {
+        this.#listener.ended(
+          reason === 'device-removed' ? new WaypostError(reason, 'this device has been removed') : error,
+        )
         const problem = socket.cause ?? `the connection to the mailbox ended: ${reason}`
         markLost(mailbox, reason === 'superseded' ? 'superseded' : 'failed', problem)
       },

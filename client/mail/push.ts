@@ -4,7 +4,7 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { type EdgeAccess, type EdgeRequest, hostOf, readEdgeError, type Waypost } from '../core/index.ts'
-import { deviceOf } from './index.ts'
+import { usersOf } from '../users/index.ts'
 
 /** A new mailbox can take a few seconds to open, so requests to it are retried. */
 const OPENING_TRIES = 30
@@ -90,7 +90,7 @@ async function mailboxOf(waypost: Waypost, caller: string) {
     throw new TypeError(`${caller}: only a client with an \`identity\` can receive mail`)
   return {
     edges: host.edges.configured,
-    path: `v1/mailboxes/${host.self.id}/push?device=${await deviceOf(waypost)}`,
+    path: `v1/mailboxes/${host.self.id}/push?device=${await usersOf(waypost).deviceId()}`,
   }
 }
 

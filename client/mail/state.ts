@@ -7,7 +7,7 @@ import * as t from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
-import { PEER_ID_BYTES, type PeerId, parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { type PeerId, parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { forgetOldPrekeys, NO_PREKEYS, PREKEYS, type Prekeys } from '../../protocol/mail/crypto/prekeys.ts'
 import {
   forgetOldKeys,
@@ -17,11 +17,10 @@ import {
 import { type MailReceipt, MESSAGE_ID_BYTES } from '../../protocol/mail/envelope-content.ts'
 import { ACCESS_KEY_BYTES, MAIL_DEVICES_MAX, MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
 import { type DeviceAddress, deviceAddress, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
-import { type FeatureHost, type Storage, wallClockMs } from '../core/index.ts'
+import { type Storage, wallClockMs } from '../core/index.ts'
 import {
   ACCESS_KEY,
   type Changes,
-  DEVICE,
   IDS,
   OWN_PREKEYS,
   PEER,
@@ -114,20 +113,6 @@ class MessageIds {
 
 function entryOf(from: PeerId, id: Uint8Array): Uint8Array {
   return concat([parsePeerId(from).subarray(0, SENDER_BYTES), id])
-}
-
-/** The id of this device. All tabs of the identity share it, and it is not included in backups. */
-export async function openDeviceId({ storage, suite }: FeatureHost): Promise<Uint8Array> {
-  const known = await storage.get(DEVICE)
-  if (known !== undefined) return known
-  const unlock = await storage.lock(DEVICE)
-  try {
-    const id = (await storage.get(DEVICE)) ?? suite.random(PEER_ID_BYTES)
-    await storage.commit(new Map([[DEVICE, id]]))
-    return id
-  } finally {
-    unlock()
-  }
 }
 
 export class MailState {

@@ -10,7 +10,6 @@
 //   ids/<number>               a block of ids of received messages
 //   published/<edge>           the hour of the signed prekey that an edge was last given
 //   prekeys, accessKey         this client's own keys
-//   device                     the id of this device
 //
 // Storage is authenticated, so a record that cannot be parsed must come from another version, and is ignored.
 
@@ -29,7 +28,6 @@ export const PEER = 'peer/'
 export const RECEIPTS = 'receipts/'
 export const IDS = 'ids/'
 export const OWN_PREKEYS = 'prekeys'
-export const DEVICE = 'device'
 export const ACCESS_KEY = 'accessKey'
 export const PUBLISHED = 'published/'
 

@@ -6,6 +6,7 @@ import { ownerCost } from '../../protocol/mail/cost.ts'
 import {
   type ListedDevice,
   mailboxObjectName,
+  type NewDevice,
   parseMailboxName,
   slotFor,
 } from '../../protocol/mail/mailbox/devices.ts'
@@ -24,14 +25,35 @@ export function storedDevices({ kv }: DurableObjectStorage): readonly ListedDevi
   return kv.get<ListedDevice[]>(DEVICES_KEY) ?? []
 }
 
+/** The ids of the devices that were removed last. They stay refused after their slots have been reused. */
+const REMOVED_KEY = 'removedDevices'
+const REMOVED_MAX = 64
+
+export function storedSlot(storage: DurableObjectStorage, id: string, device: NewDevice) {
+  const isRemoved = storage.kv.get<string[]>(REMOVED_KEY)?.includes(id)
+  return isRemoved ? 'device-removed' : slotFor(storedDevices(storage), id, device, Date.now())
+}
+
 /** Adds a device or updates its last-seen time. `hasEvicted` is true if the device took over another device's slot. */
-export function storeDevice(storage: DurableObjectStorage, id: string, nowMs: number) {
+export function storeDevice(storage: DurableObjectStorage, id: string, device: NewDevice, nowMs: number) {
+  const slot = storedSlot(storage, id, device)
+  if (typeof slot === 'string') return slot
   const devices = [...storedDevices(storage)]
-  const slot = slotFor(devices, id)
   const before = devices[slot]
-  devices[slot] = { id, seenAtMs: nowMs }
+  const listed = before?.id === id ? before : { id, name: device.name ?? '', enrolledAtMs: nowMs }
+  devices[slot] = { ...listed, seenAtMs: nowMs }
   storage.kv.put(DEVICES_KEY, devices)
   return { slot, hasEvicted: before !== undefined && before.id !== id }
+}
+
+/** Returns the slot that the device had, or -1 if it is not listed. */
+export function storeRemoval(storage: DurableObjectStorage, id: string): number {
+  const devices = storedDevices(storage)
+  const slot = devices.findIndex((device) => device.id === id)
+  if (slot < 0 || devices[slot]?.isRemoved) return slot
+  storage.kv.put(DEVICES_KEY, devices.with(slot, { ...(devices[slot] as ListedDevice), isRemoved: true }))
+  storage.kv.put(REMOVED_KEY, [...(storage.kv.get<string[]>(REMOVED_KEY) ?? []), id].slice(-REMOVED_MAX))
+  return slot
 }
 
 export interface MailboxNamespace {

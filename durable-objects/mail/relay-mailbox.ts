@@ -40,7 +40,7 @@ import {
 } from '../../protocol/mail/frames.ts'
 import { type MailboxSettings, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
 import { SEQ_LIMIT } from '../../protocol/mail/mailbox/cursor.ts'
-import { type MailboxAddress, parseMailboxName } from '../../protocol/mail/mailbox/devices.ts'
+import { type MailboxAddress, type NewDevice, parseMailboxName } from '../../protocol/mail/mailbox/devices.ts'
 import { MAILBOX_FRAME_BYTES_MAX, MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'
 import { MailboxMachine } from '../../protocol/mail/mailbox/machine.ts'
 import { PrekeyDispenser } from '../../protocol/mail/mailbox/prekey-dispenser.ts'
@@ -72,6 +72,8 @@ import {
   SEEN_PRECISION_MS,
   storeDevice,
   storedDevices,
+  storedSlot,
+  storeRemoval,
 } from './lifecycle.ts'
 import { ProofVerifier } from './proof-verifier.ts'
 import { Pusher, type PushSettings } from './push.ts'
@@ -310,18 +312,33 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return this.#owner.opened ? storedDevices(this.ctx.storage) : []
   }
 
-  async addDevice(id: string, payer?: Payer) {
+  async addDevice(id: string, payer?: Payer, device: NewDevice = {}) {
+    const slot = storedSlot(this.ctx.storage, id, device)
+    if (typeof slot === 'string') return slot
     await this.#open(payer)
     const devices = storedDevices(this.ctx.storage)
-    const slot = devices.findIndex((device) => device.id === id)
-    if (slot < 0) await this.#budget.pay(payer, NEW_DEVICE_COST)
+    if (devices[slot]?.id !== id) await this.#budget.pay(payer, NEW_DEVICE_COST)
     else {
       // A known device must always be able to read its mail, so if its budget is used up we just skip updating its last-seen time.
       const isDue = Date.now() - (devices[slot]?.seenAtMs ?? 0) >= SEEN_PRECISION_MS
       const isPaid = isDue && (await this.#budget.tryToPay(payer, ownerCost(1)))
       if (!isPaid) return { slot, hasEvicted: false }
     }
-    return storeDevice(this.ctx.storage, id, Date.now())
+    return storeDevice(this.ctx.storage, id, device, Date.now())
+  }
+
+  removeDevice(id: string): number {
+    return storeRemoval(this.ctx.storage, id)
+  }
+
+  /** Called when this mailbox's device has been removed. Closes its socket, and deletes everything that was stored for it. */
+  vacate(reason: 'device-removed' | 'identity-replaced'): void {
+    for (const socket of this.sockets.all.keys()) this.sockets.close(socket, reason)
+    if (!this.#owner.opened) return
+    this.deletePrekeys()
+    const firstPage = () => this.#machine.page(undefined, Infinity, Date.now())?.envelopes ?? []
+    for (let page = firstPage(); page.length > 0; page = firstPage())
+      if (!this.deleteEnvelopes(page.map(({ id }) => id))) throw this.#storeError
   }
 
   /** Called when another of the owner's devices takes over this mailbox. */

@@ -21,6 +21,7 @@ const MODULES = {
   'waypost/agreement': 'client/agreement/index.ts',
   'waypost/documents': 'client/documents/index.ts',
   'waypost/push': 'client/mail/push.ts',
+  'waypost/users': 'client/users/api.ts',
   'waypost/topics': 'client/topics/index.ts',
   'waypost/private': 'client/private/index.ts',
   'waypost/connections': 'client/connections/index.ts',

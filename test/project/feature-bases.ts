@@ -10,6 +10,7 @@ export const BASES: Readonly<Record<string, readonly string[]>> = {
   compute: ['connections', 'dht'],
   dht: ['connections'],
   documents: ['connections'],
+  mail: ['users'],
   monitoring: ['admin/blacklist', 'dht', 'mail'],
   node: ['connections', 'dht', 'documents', 'private', 'topics'],
   'peer-exchange': ['dht'],

@@ -9,6 +9,7 @@ const SOURCES = {
   waypost: 'client/core/api.ts',
   'waypost/react': ['client/react/index.ts', 'client/react-documents/index.ts'],
   'waypost/documents': 'client/documents/api.ts',
+  'waypost/users': 'client/users/api.ts',
   'waypost/topics': 'client/topics/api.ts',
   'waypost/private': 'client/private/api.ts',
   'waypost/agreement': ['client/agreement/index.ts', 'client/agreement/api.ts'],

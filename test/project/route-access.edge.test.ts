@@ -73,6 +73,7 @@ const POLICY = {
     'GET /v1/turn',
     'POST /v1/attempts',
   ],
+  anyRight: ['GET /v1/users', 'PUT /v1/users/me', 'GET /v1/devices', 'DELETE /v1/devices/:id'],
   mailboxOwner: [
     'GET /v1/mailboxes/:id',
     'POST /v1/mailboxes/:id/lease',
@@ -128,7 +129,16 @@ interface Caller {
 }
 
 const PUBLIC: readonly Policy[] = ['everyone']
-const OF_PEERS: readonly Policy[] = ['room', 'join', 'mailboxOwner', 'mailSender', 'mail', 'dhtReader', 'dht']
+const OF_PEERS: readonly Policy[] = [
+  'anyRight',
+  'room',
+  'join',
+  'mailboxOwner',
+  'mailSender',
+  'mail',
+  'dhtReader',
+  'dht',
+]
 const OF_USERS: readonly Policy[] = [...PUBLIC, ...OF_PEERS, 'compat']
 const OF_ANYONE: readonly Policy[] = [...PUBLIC, 'totals', 'mailSender', 'dhtReader', 'compat']
 const except = (...policies: readonly Policy[]) => OF_USERS.filter((policy) => !policies.includes(policy))
@@ -165,9 +175,13 @@ const CLOSED_EDGE: readonly Row[] = [
     except('mailboxOwner', 'mailSender', 'mail'),
   ],
   ['all rights but dht', user({ rights: ['join', 'send', 'presence', 'mail'] }), except('dhtReader', 'dht')],
-  ['only the right join', user({ rights: ['join'] }), [...PUBLIC, 'room', 'join']],
-  ['only the right mail', user({ rights: ['mail'] }), [...PUBLIC, 'mailboxOwner', 'mailSender', 'mail']],
-  ['only the right dht', user({ rights: ['dht'] }), [...PUBLIC, 'dhtReader', 'dht']],
+  ['only the right join', user({ rights: ['join'] }), [...PUBLIC, 'anyRight', 'room', 'join']],
+  [
+    'only the right mail',
+    user({ rights: ['mail'] }),
+    [...PUBLIC, 'anyRight', 'mailboxOwner', 'mailSender', 'mail'],
+  ],
+  ['only the right dht', user({ rights: ['dht'] }), [...PUBLIC, 'anyRight', 'dhtReader', 'dht']],
   ["another peer's own pass", { pass: [newPeer()], access: {} }, except('mailboxOwner')],
   ['a wrong admin token', { headers: { Authorization: `Bearer x${ADMIN_TOKEN}` } }, PUBLIC],
   ['the admin token', { headers: ADMIN }, [...PUBLIC, 'totals', 'viewer', 'admin']],
@@ -243,7 +257,7 @@ describe.each([
 
 describe('access table, with an authorize hook', () => {
   const limited: Access = { rooms: ['other'], rights: ['join', 'send'] }
-  const admitted: readonly Policy[] = [...PUBLIC, 'join']
+  const admitted: readonly Policy[] = [...PUBLIC, 'anyRight', 'join']
 
   it('restrictions from the hook apply in the same way as restrictions in a token', () =>
     expectAdmitted(

@@ -4,7 +4,12 @@
 import { audienceOf } from '../../protocol/core/admission/pass.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
-import { type ListedDevice, mailboxObjectName } from '../../protocol/mail/mailbox/devices.ts'
+import {
+  type DeviceRefusal,
+  type ListedDevice,
+  mailboxObjectName,
+  type NewDevice,
+} from '../../protocol/mail/mailbox/devices.ts'
 import type {
   AccessRules,
   Page,
@@ -14,7 +19,6 @@ import type {
 } from '../../protocol/mail/mailbox/types.ts'
 import type { Subscription } from '../../protocol/mail/push.ts'
 import { passCheck } from '../core/admission-context.ts'
-import { payerOf } from '../core/budget.ts'
 import type { EdgeContext, Env, LeaseStub, Namespace, PeerAccess } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
@@ -40,7 +44,14 @@ export interface MailboxStub extends LeaseStub {
   draw(request: PrekeyDraw): Promise<PrekeyDrawResult | undefined>
   setAccess(rules: AccessRules, payer: Payer): Promise<void>
   devices(): Promise<readonly ListedDevice[]>
-  addDevice(id: string, payer: Payer): Promise<{ readonly slot: number; readonly hasEvicted: boolean }>
+  addDevice(
+    id: string,
+    payer: Payer,
+    device?: NewDevice,
+  ): Promise<{ readonly slot: number; readonly hasEvicted: boolean } | DeviceRefusal>
+  /** Returns the slot that the device had, or -1. */
+  removeDevice(id: string): Promise<number>
+  vacate(reason: 'device-removed' | 'identity-replaced'): Promise<void>
   deletePrekeys(): Promise<void>
   subscribe(subscription: Subscription | null): Promise<void>
 }
@@ -53,7 +64,7 @@ export const mailboxQuery = {
 export const OWNER: PeerAccess = { right: 'mail', owner: (c) => parsePeerId(c.req.param('id') ?? '') }
 export const SENDER: PeerAccess = { right: 'mail', anonymous: true }
 
-interface Bindings extends Env {
+export interface Bindings extends Env {
   readonly MAILBOXES: Namespace<MailboxStub>
 }
 
@@ -69,21 +80,8 @@ export async function deviceMailbox(c: EdgeContext): Promise<MailboxStub | undef
   const { stub } = mailboxOf(c)
   const device = c.req.query('device')
   if (device === undefined) return stub
-  const slot = (await stub.devices()).findIndex(({ id }) => id === device)
+  const slot = (await stub.devices()).findIndex(({ id, isRemoved }) => id === device && !isRemoved)
   return slot < 0 ? undefined : mailboxOf(c, slot).stub
-}
-
-/**
- * Like `deviceMailbox`, but registers the device if it is new. Call this only for the authenticated owner.
- */
-export async function registerDevice(c: EdgeContext): Promise<MailboxStub> {
-  const device = c.req.query('device')
-  if (device === undefined) return mailboxOf(c).stub
-  const { slot, hasEvicted } = await mailboxOf(c).stub.addDevice(device, await payerOf(c))
-  const { stub } = mailboxOf(c, slot)
-  // The new device could not decrypt messages sent to the evicted device's prekeys.
-  if (hasEvicted) await stub.deletePrekeys()
-  return stub
 }
 
 export function refuseUnknownDevice(c: EdgeContext): Response {

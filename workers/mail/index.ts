@@ -3,6 +3,7 @@
 import { MAILBOX_SETTINGS } from '../../protocol/mail/mailbox/config.ts'
 import { PUSH_SETTINGS } from '../../protocol/mail/push.ts'
 import type { EdgeFeature } from '../core/feature.ts'
+import { devices } from './devices.ts'
 import { envelopeRoutes } from './envelope-routes.ts'
 import { mailboxRoutes } from './mailbox-routes.ts'
 import { pushRoutes } from './push-routes.ts'
@@ -12,6 +13,7 @@ export type { MailboxStub } from './admission.ts'
 export const mail: EdgeFeature = {
   name: 'mail',
   objects: { MAILBOXES: 'RelayMailbox' },
+  devices,
   settings: { ...MAILBOX_SETTINGS, ...PUSH_SETTINGS },
   routes: { ...mailboxRoutes, ...envelopeRoutes, ...pushRoutes },
 }

@@ -38,9 +38,9 @@ import {
   OWNER,
   proofOfWorkAudience,
   refuseUnknownDevice,
-  registerDevice,
   SENDER,
 } from './admission.ts'
+import { registerDevice } from './devices.ts'
 
 /** Reads a sender's request for a one-time prekey. An invalid proof of work is treated as if there were none. */
 async function prekeyDrawOf(c: EdgeContext, keys: ProofContext): Promise<PrekeyDraw> {
@@ -168,7 +168,12 @@ export const mailboxRoutes: Routes = {
     // This limit leaves room for four keys of 43 characters each, plus the JSON around them.
     bytesMax: KIB,
     responses: { 204: { description: 'The rules have been applied' } },
-    errors: { 404: ['no-such-mailbox'], 415: ['unsupported-media-type'] },
+    errors: {
+      403: ['device-removed', 'token-stale'],
+      404: ['no-such-mailbox'],
+      409: ['too-many-devices'],
+      415: ['unsupported-media-type'],
+    },
     handler: setAccess,
   },
 }
@@ -179,7 +184,7 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
   if (hello.version !== WIRE_VERSION) return refuseUpgrade(c.req.raw, 'version-mismatch')
   const headers = { [HELLO_HEADER]: toBase64url(encodeMail(hello)) }
   const stub = await registerDevice(c)
-  return stub.fetch(await socketRequest(c, headers))
+  return stub instanceof Response ? stub : stub.fetch(await socketRequest(c, headers))
 }
 
 async function listDevices(c: EdgeContext): Promise<Response> {
@@ -240,6 +245,7 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
 async function setAccess(c: EdgeContext): Promise<Response> {
   const { keys, strangers } = c.get('body') as s.TypeOf<typeof AccessRulesBody>
   const stub = await registerDevice(c)
+  if (stub instanceof Response) return stub
   await stub.setAccess({ keys: keys.flatMap((key) => fromBase64url(key) ?? []), strangers }, await payerOf(c))
   return c.body(null, 204)
 }

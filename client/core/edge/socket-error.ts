@@ -31,6 +31,7 @@ export function roomErrorOf(reason: EndReason, room: string, cause: unknown, edg
 const ENDS: Partial<Record<EndReason, { readonly code: ErrorCode; readonly message: string }>> = {
   left: { code: 'closed', message: 'the room was left' },
   forbidden: { code: 'not-allowed', message: 'the edge does not serve this origin, country or network' },
+  'identity-replaced': { code: 'identity-replaced', message: 'this identity has been replaced' },
   'room-full': { code: 'room-full', message: 'the room is full' },
   'version-mismatch': {
     code: 'version-mismatch',

@@ -3,10 +3,11 @@
 // Most features need only the members up to `showStatus`: their identity, messages to peers, storage and the edge. The last four members
 // give access to the client's inner workings.
 
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import type { SendOptions, Via } from '../api.ts'
+import type { ClientEvents, ConnectOptions, SendOptions, Via } from '../api.ts'
 import type { Endpoint, PeerId, WaypostStream } from '../base/types.ts'
 import type { EdgeClock } from '../edge/edge-clock.ts'
 import type { Extensions } from '../extensions.ts'
@@ -85,11 +86,23 @@ export interface FeatureHost {
 
   /** Plugs the feature into extension points of the core. Throws if another feature already uses one of them. */
   extend(extensions: Extensions): void
+  /** For features that manage the client's user and device. */
+  readonly client: ClientControl
   readonly rooms: RoomControl
   /** For features that use several edges, or that decide which edge the client uses. */
   readonly edges: EdgeDirectory
   /** For features that decide which peers the client connects to. */
   readonly links: LinkControl
+}
+
+export interface ClientControl {
+  /** True if the application has passed `token` to `connect()`. */
+  readonly hasToken: boolean
+  readonly replace: ConnectOptions['replace']
+  setUserId(userId: string | undefined): void
+  emit(event: 'keychange', ...args: Parameters<ClientEvents['keychange']>): void
+  /** Closes the client, and passes the error to the application's `close` listeners. */
+  close(error?: WaypostError): Promise<void>
 }
 
 export interface RoomControl {

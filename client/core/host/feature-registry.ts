@@ -188,6 +188,7 @@ class FeatureRegistry implements ClientFeatures {
         feature.readStatus = read
       },
       extend: (extensions) => this.#extend(name, extensions),
+      client: clientControl(client),
       rooms: roomControl(client, (handler) => void this.#memberHandlers.push(handler)),
       edges: edgeDirectory(parts.edges),
       links: linkControl(client, name, (handler) => void this.#linkHandlers.push(handler)),
@@ -269,6 +270,16 @@ function routerPort(client: WaypostClient): RouterPort {
     deliver: (id, data, via, handling) => client.receiveRouted({ id, connectionId: id }, data, via, handling),
     emitReceipt: (receipt, channel) => client.channels.emitReceipt(receipt, channel),
     isBlocked: (peer) => isStoredAsBlocked(client, peer),
+  }
+}
+
+function clientControl(client: WaypostClient): FeatureHost['client'] {
+  return {
+    hasToken: client.parts.tokens !== undefined,
+    replace: client.parts.replace,
+    setUserId: (userId) => void Object.assign(client.api, { userId }),
+    emit: (event, change) => void client.listeners.emit(event, change),
+    close: (error) => client.close(error),
   }
 }
 

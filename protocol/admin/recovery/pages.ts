@@ -14,6 +14,7 @@ export const BACKED_UP: readonly string[] = [
   'SHARDS',
   'Y_WEBSOCKET_ROOMS',
   'blacklist',
+  'users',
 ]
 
 /** The maximum number of objects in one page of the catalog. */

@@ -29,6 +29,8 @@ export interface Access {
   readonly rights?: readonly ('join' | 'send' | 'presence' | 'mail' | 'dht')[] | undefined
   /** When the access ends. For a token, the default is one hour from now. */
   readonly expiresAt?: Date | undefined
+  /** When the access was granted. For a token, the default is now. Removing one of a user's devices revokes all access from before. */
+  readonly issuedAt?: Date | undefined
 }
 
 /** The `aud` claim of tokens created by `createToken`. */
@@ -50,6 +52,8 @@ const isNames = (value: unknown): value is string[] =>
 
 type Field = readonly [expected: string, isValid: (value: unknown) => boolean]
 
+const DATE: Field = ['a Date', (value) => value instanceof Date && !Number.isNaN(value.getTime())]
+
 const FIELDS = new Map<string, Field>([
   ['userId', ['a string', (value) => typeof value === 'string']],
   ['claims', ['an object', isObject]],
@@ -64,7 +68,8 @@ const FIELDS = new Map<string, Field>([
       (value) => isNames(value) && value.every((name) => RIGHTS.includes(name as Right)),
     ],
   ],
-  ['expiresAt', ['a Date', (value) => value instanceof Date && !Number.isNaN(value.getTime())]],
+  ['expiresAt', DATE],
+  ['issuedAt', DATE],
 ])
 
 /**
@@ -98,7 +103,8 @@ export interface AccessNeed {
   readonly network: string
   readonly room?: string | undefined
   readonly document?: string | undefined
-  readonly right: Right
+  /** Undefined if any one right is enough. */
+  readonly right: Right | undefined
 }
 
 /** The reasons for a denial that a new token may fix. The edge sends them with the code `token-expired`. */
@@ -115,6 +121,7 @@ export function denialOf(
   if (room !== undefined && !matches(access.rooms, room)) return 'the user may not join this room'
   if (document !== undefined && !matches(access.documents, document))
     return 'the user may not open this document'
+  if (right === undefined) return access.rights?.length === 0 ? 'the user has no rights' : undefined
   return matches(access.rights, right) ? undefined : `the user lacks the right '${right}'`
 }
 

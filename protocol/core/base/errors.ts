@@ -32,6 +32,11 @@ export const HINTS = {
   'identity-locked': 'Pass the passphrase: `identity: { name, passphrase }`.',
   'identity-damaged': 'Restore a backup with `identities.import`.',
   'secret-failed': 'Check `identity.secret`.',
+  'identity-conflict': 'Pass `identity: { name, secret }`.',
+  'identity-replaced': 'Call `signOut()`, and connect with the new secret.',
+  'device-removed': 'Call `signOut()`, and connect again.',
+  'too-many-devices': 'Remove a device, or connect with `replace: { device: true }`.',
+  'user-unknown': 'The user must connect with an `identity` once.',
   'wrong-passphrase': 'Ask the user for the passphrase again.',
   'backup-damaged': 'Copy the whole backup, and import it with the same version of the package.',
 } as const

@@ -100,6 +100,8 @@ export type SocketEnd =
   | 'blacklisted'
   | 'forbidden'
   | 'not-allowed'
+  | 'identity-replaced'
+  | 'device-removed'
   | 'bad-request'
   | 'too-large'
   /**
@@ -132,6 +134,8 @@ const FINAL: readonly (RefusalCode | undefined)[] = [
   'blacklisted',
   'forbidden',
   'not-allowed',
+  'identity-replaced',
+  'device-removed',
   'bad-request',
   'too-large',
   'pass-malformed',

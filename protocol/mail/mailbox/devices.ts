@@ -28,24 +28,78 @@ export function parseMailboxName(name: string | null | undefined): MailboxAddres
 
 export interface ListedDevice {
   readonly id: string
+  readonly name: string
+  readonly enrolledAtMs: number
   readonly seenAtMs: number
+  /** A removed device stays in the list until another one takes its slot, so that the other devices keep theirs. */
+  readonly isRemoved?: boolean
 }
 
+export interface NewDevice {
+  readonly name?: string
+  /** Undefined unless the caller is a logged-in user. */
+  readonly hasFreshToken?: boolean | undefined
+}
+
+export type DeviceRefusal = 'device-removed' | 'token-stale' | 'too-many-devices'
+
+type Seen = Pick<ListedDevice, 'id' | 'seenAtMs' | 'isRemoved'>
+
 /**
- * Returns a device's slot. A new device gets a free slot. If none is free, it takes over the slot of the least recently seen device.
+ * Returns a device's slot. A new device gets a free slot. If none is free, it takes over the slot of the least recently seen device. A
+ * logged-in user's device does that only if the other one has been idle for so long that it gets no mail anyway.
  */
-export function slotFor(devices: readonly ListedDevice[], id: string): number {
+export function slotFor(
+  devices: readonly Seen[],
+  id: string,
+  { hasFreshToken }: NewDevice,
+  nowMs: number,
+): number | DeviceRefusal {
   const known = devices.findIndex((device) => device.id === id)
-  if (known >= 0) return known
+  if (known >= 0) return devices[known]?.isRemoved ? 'device-removed' : known
+  if (hasFreshToken === false) return 'token-stale'
+  const free = devices.findIndex(({ isRemoved }) => isRemoved)
+  if (free >= 0) return free
   if (devices.length < MAIL_DEVICES_MAX) return devices.length
-  const times = devices.map(({ seenAtMs }) => seenAtMs)
-  return times.indexOf(Math.min(...times))
+  const oldest = leastRecentlySeen(devices)
+  const isInUse = nowMs - oldest.seenAtMs <= MAIL_DEVICE_IDLE_MS
+  return hasFreshToken && isInUse ? 'too-many-devices' : devices.indexOf(oldest)
+}
+
+export function leastRecentlySeen(devices: readonly Seen[]): Seen {
+  return devices.reduce((oldest, device) => (device.seenAtMs < oldest.seenAtMs ? device : oldest))
 }
 
 /** Returns the devices that should receive mail. The most recently seen device is always included. */
-export function activeDevices(devices: readonly ListedDevice[]): string[] {
+export function activeDevices(all: readonly Seen[]): string[] {
+  const devices = all.filter(({ isRemoved }) => !isRemoved)
   const latestMs = Math.max(...devices.map(({ seenAtMs }) => seenAtMs))
   return devices.filter(({ seenAtMs }) => latestMs - seenAtMs <= MAIL_DEVICE_IDLE_MS).map(({ id }) => id)
+}
+
+/** Browsers also name the browsers and systems that they derive from, so the more specific patterns come first. */
+const PROGRAMS = {
+  Edge: /Edg/,
+  Firefox: /Firefox|FxiOS/,
+  Chrome: /Chrome|CriOS/,
+  Safari: /Safari/,
+  Node: /^(node|undici)/,
+}
+const SYSTEMS = {
+  Android: /Android/,
+  iOS: /iPhone|iPad/,
+  Windows: /Windows/,
+  macOS: /Mac OS/,
+  ChromeOS: /CrOS/,
+  Linux: /Linux/,
+}
+
+/** Returns a name such as 'Firefox on Android'. It uses only fixed words, so a device cannot put its own text in front of the user. */
+export function deviceName(userAgent: string): string {
+  const names = [PROGRAMS, SYSTEMS].map(
+    (table) => Object.entries(table).find(([, form]) => form.test(userAgent))?.[0],
+  )
+  return names.filter(Boolean).join(' on ') || 'Unknown device'
 }
 
 /**

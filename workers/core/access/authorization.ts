@@ -42,7 +42,7 @@ export async function leaseFor(
   c: EdgeContext,
   subject: Uint8Array,
   token: string | undefined,
-  right: Right,
+  right: Right | undefined,
   room: string | undefined,
 ): Promise<Lease | string | undefined> {
   if (accessMode(c) === 'open') return undefined
@@ -83,6 +83,7 @@ export async function allowedAccess(
   const defined = Object.entries(decision).filter(([, value]) => value !== undefined)
   const access: Access = { ...signed, ...Object.fromEntries(defined) }
   if (c.get('settings').TOKENS_REVOKED.has(access.userId)) return 'the user was revoked'
+  c.set('access', access)
   return denialOf(access, need, Date.now()) ?? access
 }
 
@@ -90,7 +91,7 @@ export async function allowedAccess(
  * Rooms with reserved names are internal, so tokens need not list them. A document's scope needs access to that document, group rooms need
  * the right `join`, and other internal rooms need `dht`.
  */
-function needOf(network: string, right: Right, room?: string): AccessNeed {
+function needOf(network: string, right: Right | undefined, room?: string): AccessNeed {
   const document = documentOf(room)
   if (document !== undefined || room?.startsWith(GROUP_PREFIX)) return { network, document, right: 'join' }
   return room !== undefined && isReservedName(room) ? { network, right: 'dht' } : { network, room, right }

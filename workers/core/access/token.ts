@@ -111,6 +111,7 @@ export async function verifyToken(token: string | undefined, settings: Settings)
       readOnly,
       rights,
       expiresAt: new Date(Number(payload.exp) * 1_000),
+      issuedAt: payload.iat === undefined ? undefined : new Date(Math.round(payload.iat * 1_000)),
     }
     const problem = accessProblem(access)
     return problem === undefined ? (access as Access) : `invalid token: ${problem}`

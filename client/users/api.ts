@@ -1,0 +1,93 @@
+// `waypost/users`: looks up users in the directory of a closed edge, and lists and removes the devices of this client's identity.
+
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import { safetyNumber } from '../../protocol/users/directory.ts'
+import { hostOf, type PeerId, type Waypost } from '../core/index.ts'
+import { usersOf } from './index.ts'
+import { request } from './requests.ts'
+
+export interface User {
+  readonly userId: string
+  /** The id of the user's identity, which is the same on all of their devices. */
+  readonly id: PeerId
+  /** Eight groups of five digits. If this user sees the same number for you, neither identity has been swapped by the edge. */
+  readonly safetyNumber: string
+}
+
+export interface Device {
+  readonly id: string
+  /** The browser and the system, such as 'Firefox on Android', as the device reported them. */
+  readonly name: string
+  readonly isCurrent: boolean
+  readonly enrolledAt: Date
+  /** When the device last connected, to within an hour. For a device that stays connected, it is updated once a day. */
+  readonly seenAt: Date
+}
+
+/**
+ * Looks up a user who has connected with a persistent identity. The answer may be a minute old. While the edge is unreachable, it is the
+ * last answer that this device has seen.
+ *
+ * @throws {WaypostError} `user-unknown` if the user has never connected, or if the edge is open and so has no users.
+ * @example
+ * const { safetyNumber } = await findUser(waypost, 'bob')
+ */
+export async function findUser(waypost: Waypost, userId: string): Promise<User> {
+  const { id } = await usersOf(waypost).find(userId)
+  return { userId, id, safetyNumber: safetyNumber(waypost.id, id) }
+}
+
+/**
+ * Lists the devices that use this client's identity. The tabs of one browser profile count as one device.
+ *
+ * @example
+ * for (const { name, seenAt } of await listDevices(waypost)) console.log(`${name}, last seen ${seenAt}`)
+ */
+export async function listDevices(waypost: Waypost): Promise<Device[]> {
+  type Listed = Pick<Device, 'id' | 'name'> & { enrolledAtMs: number; seenAtMs: number }
+  const { devices } = await request<{ devices: Listed[] }>(
+    persistentHost(waypost, 'listDevices').edge,
+    'v1/devices',
+  )
+  const current = await usersOf(waypost).deviceId()
+  return devices.map(({ id, name, enrolledAtMs, seenAtMs }) => {
+    return {
+      id,
+      name,
+      isCurrent: id === current,
+      enrolledAt: new Date(enrolledAtMs),
+      seenAt: new Date(seenAtMs),
+    }
+  })
+}
+
+/**
+ * Removes a device. Its stored mail is deleted, it gets no more, and its client closes with `device-removed`. A closed edge also stops
+ * accepting the tokens that the user had so far; the user's other devices get new ones by themselves.
+ *
+ * The device still knows the identity's key, so end its login on your server first. Otherwise it can get a new token and enrol again.
+ *
+ * @throws {WaypostError} `not-found` if there is no such device, or `edge-unreachable` if any of the client's edges could not be told.
+ * @example
+ * for (const { id, isCurrent } of await listDevices(waypost)) if (!isCurrent) await removeDevice(waypost, id)
+ */
+export async function removeDevice(waypost: Waypost, deviceId: string): Promise<void> {
+  const { client } = persistentHost(waypost, 'removeDevice')
+  parsePeerId(deviceId) // Throws if the id is malformed.
+  const users = usersOf(waypost)
+  const wasListed = await users.removeDevice(deviceId)
+  if (deviceId === (await users.deviceId()))
+    await client.close(new WaypostError('device-removed', 'this device has been removed'))
+  else if (!wasListed)
+    throw new WaypostError('not-found', 'there is no such device', {
+      hint: 'Pass an `id` from `listDevices()`.',
+    })
+}
+
+function persistentHost(waypost: Waypost, caller: string) {
+  const host = hostOf(waypost, 'users')
+  if (!host.isPersistent) throw new TypeError(`${caller}: only a client with an \`identity\` has devices`)
+  host.signal.throwIfAborted()
+  return host
+}

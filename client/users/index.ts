@@ -1,0 +1,16 @@
+// The users feature as other features see it. api.ts has the functions for applications.
+
+import { type FeatureHost, hostOf, type Waypost } from '../core/index.ts'
+import { Users } from './users.ts'
+
+export type { Users }
+
+const opened = new WeakMap<FeatureHost, Users>()
+
+/** Returns the client's view of the user directory. It also exists for ephemeral identities and on open edges, where it finds nobody. */
+export function usersOf(waypost: Waypost): Users {
+  const host = hostOf(waypost, 'users')
+  const users = opened.get(host) ?? new Users(host)
+  opened.set(host, users)
+  return users
+}

@@ -1,0 +1,37 @@
+// Sends requests to the routes of the users feature, and converts their failures into errors for the application.
+
+import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
+import { type EdgeAccess, type EdgeRequest, readEdgeError } from '../core/index.ts'
+
+const REFUSALS: Readonly<Record<string, readonly [code: ErrorCode, hint?: string]>> = {
+  'identity-conflict': [
+    'identity-conflict',
+    "Give all of a user's devices the same identity with `identity: { name, secret }`. If the old identity is lost, connect with `replace: { identity: true }`.",
+  ],
+  'identity-foreign': [
+    'identity-conflict',
+    "Name the identity after the user's id, and give each user another secret.",
+  ],
+  'identity-replaced': ['identity-replaced'],
+  'device-removed': ['device-removed'],
+  'too-many-devices': ['too-many-devices'],
+  'token-stale': [
+    'not-allowed',
+    "Return a new token from each call of `token()`, and check your server's clock.",
+  ],
+  quota: ['quota'],
+}
+
+/** Resolves to the body of the response. The `cause` of a refusal is the edge's own error code. */
+export async function request<Body>(edge: EdgeAccess, path: string, init: EdgeRequest = {}): Promise<Body> {
+  try {
+    const response = await edge.fetch(path, { ...init, withPass: true })
+    if (response.ok) return (await response.json()) as Body
+    const { code: cause = '', message = `status ${response.status}` } = await readEdgeError(response)
+    const [code, hint] = REFUSALS[cause] ?? [response.status === 403 ? 'not-allowed' : 'edge-unreachable']
+    throw new WaypostError(code, message, { cause, ...(hint && { hint }) })
+  } catch (cause) {
+    if (cause instanceof WaypostError) throw cause
+    throw new WaypostError('edge-unreachable', `no answer from ${edge.url.origin}`, { cause })
+  }
+}

@@ -1,0 +1,57 @@
+// Stores one shard of a network's user directory. protocol/users/directory.ts has the rules.
+
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import {
+  type Applicant,
+  type DirectoryService,
+  type EnrolRequest,
+  enrol,
+  type UserEntry,
+} from '../../protocol/users/directory.ts'
+import type { ObjectFeature } from '../core/feature.ts'
+import { markStored } from '../core/storage-events.ts'
+
+class DirectoryShard implements DirectoryService {
+  readonly #storage: DurableObjectStorage
+
+  constructor(ctx: DurableObjectState) {
+    this.#storage = ctx.storage
+  }
+
+  entry(userId: string) {
+    return this.#storage.kv.get<UserEntry>(userKey(userId))
+  }
+
+  claimant(id: PeerId) {
+    return this.#storage.kv.get<string>(`peer/${id}`)
+  }
+
+  claim(id: PeerId, userId: string) {
+    return this.claimant(id) ?? put(this.#storage, `peer/${id}`, userId)
+  }
+
+  enrol(applicant: Applicant, request: EnrolRequest) {
+    const before = this.entry(applicant.userId)
+    const after = enrol(before, applicant, request, Date.now())
+    return typeof after === 'string' || after === before
+      ? after
+      : put(this.#storage, userKey(after.userId), after)
+  }
+
+  revokeTokens(userId: string, beforeMs: number) {
+    const entry = this.entry(userId)
+    if (entry !== undefined && entry.tokensFromMs < beforeMs)
+      put(this.#storage, userKey(userId), { ...entry, tokensFromMs: beforeMs })
+  }
+}
+
+/** JSON escapes lone surrogates, which would otherwise give two different user ids the same key. */
+const userKey = (userId: string) => `user/${JSON.stringify(userId)}`
+
+function put<Value>(storage: DurableObjectStorage, key: string, value: Value): Value {
+  storage.kv.put(key, value)
+  markStored(storage)
+  return value
+}
+
+export const users: ObjectFeature = { name: 'users', services: { users: DirectoryShard } }

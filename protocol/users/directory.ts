@@ -1,0 +1,110 @@
+// The rules of a closed edge's user directory, which maps each user id to the peer id of the user's identity, and back. README.md beside
+// this file explains the design.
+//
+// Invariants: a user has one identity at a time, an identity belongs to one user forever, and a replaced identity never comes back.
+
+import { KIB } from '../core/base/units.ts'
+import { RETENTION_DAYS_MAX } from '../core/edge/budget/limits.ts'
+import { type PeerId, parsePeerId } from '../core/identity/peer-id.ts'
+
+/** A token is fresh for this long after it was issued. The margin allows for a wrong clock on the application's server. */
+export const TOKEN_FRESH_MS = 300_000
+/** Maximum age of a Worker's copy of an entry, and so the longest delay before it refuses a revoked token or a replaced identity. */
+export const ENTRY_CACHE_MS = 10_000
+/** Maximum size of the note that a replacement leaves for the user's other devices. */
+export const NOTE_BYTES_MAX = 4 * KIB
+/** How many replaced identities an entry remembers. An older one is treated like an identity that never enrolled. */
+export const PREVIOUS_IDS_MAX = 32
+/** The cost of writing an entry and its reverse entry, and of listing both objects for backups. */
+export const entryCost = (bytes: number) => ({
+  rows: 6,
+  bytes: KIB + bytes,
+  retentionDays: RETENTION_DAYS_MAX,
+})
+
+/** What every user of the network may know about a user. */
+export interface UserRecord {
+  readonly userId: string
+  readonly id: PeerId
+  /** The identities that this one has replaced, oldest first. */
+  readonly previousIds: readonly PeerId[]
+}
+
+export interface UserEntry extends UserRecord {
+  /** Opaque data from the last replacement, in base64url. Only the user can read it from the edge. */
+  readonly note?: string | undefined
+  /** Tokens that were issued before this time are refused. It is measured by the clock that issues the tokens. */
+  readonly tokensFromMs: number
+}
+
+export interface EnrolRequest {
+  readonly device: PeerId
+  /** The identities that the caller wants to replace. A list repeats, at a second edge, a replacement that was made at the first. */
+  readonly replaces: 'any' | readonly PeerId[]
+  readonly note?: string | undefined
+  /** Whether to remove the least recently seen device if the user has too many. */
+  readonly replacesDevice: boolean
+}
+
+/** A caller whose token and pass the edge has verified. */
+export interface Applicant {
+  readonly userId: string
+  readonly id: PeerId
+  readonly issuedAtMs: number
+}
+
+export type EnrolRefusal = 'identity-conflict' | 'identity-replaced' | 'token-stale'
+
+/** One shard of the directory. It holds the entries of some users, and the reverse entries of some identities. */
+export interface DirectoryService {
+  entry(userId: string): UserEntry | undefined
+  /** Returns the user who has claimed this identity. The claim counts only if that user's entry confirms it. */
+  claimant(id: PeerId): string | undefined
+  /** Records the claim unless there is one already. Returns the user whose claim stands. */
+  claim(id: PeerId, userId: string): string
+  enrol(applicant: Applicant, request: EnrolRequest): UserEntry | EnrolRefusal
+  revokeTokens(userId: string, beforeMs: number): void
+}
+
+export const isFresh = (issuedAtMs: number, nowMs: number) => Math.abs(nowMs - issuedAtMs) <= TOKEN_FRESH_MS
+
+/** Returns the user's entry after an enrolment, which is the same object if nothing changes. */
+export function enrol(
+  entry: UserEntry | undefined,
+  { userId, id, issuedAtMs }: Applicant,
+  { replaces, note }: Pick<EnrolRequest, 'replaces' | 'note'>,
+  nowMs: number,
+): UserEntry | EnrolRefusal {
+  if (entry?.id === id) return entry
+  if (entry?.previousIds.includes(id)) return 'identity-replaced'
+  if (entry !== undefined && replaces !== 'any' && !replaces.includes(entry.id)) return 'identity-conflict'
+  if (!isFresh(issuedAtMs, nowMs) || issuedAtMs < (entry?.tokensFromMs ?? 0)) return 'token-stale'
+  if (entry === undefined) return { userId, id, previousIds: [], note, tokensFromMs: 0 }
+  // Whoever stole the old identity may have stolen a token with it, so a replacement also revokes all earlier tokens.
+  const previousIds = [...entry.previousIds, entry.id].slice(-PREVIOUS_IDS_MAX)
+  return { userId, id, previousIds, note, tokensFromMs: issuedAtMs }
+}
+
+/** The number of shards in each network. Changing it would hide the existing entries. */
+const SHARDS = 64
+
+/** Returns the name of the shard that stores a user id or a peer id. The hash is FNV-1a. */
+export function shardName(network: string, key: string): string {
+  let hash = 0x811c9dc5
+  for (let at = 0; at < key.length; at++) hash = Math.imul(hash ^ key.charCodeAt(at), 0x01000193)
+  return `${network}/${(hash >>> 16) % SHARDS}`
+}
+
+/**
+ * Returns the number that two users compare to verify each other's identities. Each identity contributes 20 digits (66 bits) of its id,
+ * which is a hash of its key. One hash over both ids would need twice the digits, because an attacker in the middle chooses two keys.
+ */
+export function safetyNumber(one: string, other: string): string {
+  const digitsOf = (id: string) =>
+    `${parsePeerId(id).reduce((rest, byte) => (rest * 256n + BigInt(byte)) % 10n ** 20n, 0n)}`.padStart(
+      20,
+      '0',
+    )
+  const digits = [digitsOf(one), digitsOf(other)].sort().join('')
+  return digits.replace(/\d{5}(?!$)/g, '$& ')
+}

@@ -1,0 +1,46 @@
+// Adds devices to an identity's list and removes them. The list is stored in the identity's first mailbox, and the users feature serves it.
+
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { deviceName, leastRecentlySeen, mailboxObjectName } from '../../protocol/mail/mailbox/devices.ts'
+import { isFresh } from '../../protocol/users/directory.ts'
+import { payerOf } from '../core/budget.ts'
+import type { EdgeContext } from '../core/feature.ts'
+import { refuse } from '../core/refusal.ts'
+import { type DeviceStore, issuedAtMs, refusalOf } from '../users/index.ts'
+import { type Bindings, type MailboxStub, mailboxOf } from './admission.ts'
+
+const mailbox = (c: EdgeContext, owner: PeerId, slot = 0) =>
+  (c.env as Bindings).MAILBOXES.getByName(mailboxObjectName(c.get('network'), owner, slot))
+
+/** Resolves to the device's slot, or to the reason why it gets none. */
+async function addDevice(c: EdgeContext, owner: PeerId, id: string) {
+  const added = await mailbox(c, owner).addDevice(id, await payerOf(c), {
+    name: deviceName(c.req.header('User-Agent') ?? ''),
+    hasFreshToken: c.get('userId') === undefined ? undefined : isFresh(issuedAtMs(c), Date.now()),
+  })
+  if (typeof added === 'string') return added
+  // The new device could not decrypt messages sent to the evicted device's prekeys.
+  if (added.hasEvicted) await mailbox(c, owner, added.slot).deletePrekeys()
+  return added.slot
+}
+
+/** Like `deviceMailbox`, but registers the device if it is new. Call this only for the authenticated owner. */
+export async function registerDevice(c: EdgeContext): Promise<MailboxStub | Response> {
+  const device = c.req.query('device')
+  const slot = device === undefined ? 0 : await addDevice(c, c.req.param('id') as PeerId, device)
+  return typeof slot === 'string' ? refuse(c, ...refusalOf(slot)) : mailboxOf(c, slot).stub
+}
+
+export const devices: DeviceStore = {
+  list: async (c, owner) => (await mailbox(c, owner).devices()).filter(({ isRemoved }) => !isRemoved),
+  async add(c, owner, device, mayReplace) {
+    const slot = await addDevice(c, owner, device)
+    if (slot !== 'too-many-devices' || !mayReplace) return typeof slot === 'string' ? slot : undefined
+    await devices.remove(c, owner, leastRecentlySeen(await mailbox(c, owner).devices()).id, 'device-removed')
+    return devices.add(c, owner, device, false)
+  },
+  async remove(c, owner, device, reason) {
+    const slot = await mailbox(c, owner).removeDevice(device)
+    if (slot >= 0) await mailbox(c, owner, slot).vacate(reason)
+  },
+}

@@ -1,0 +1,165 @@
+// The routes of the user directory, and those with which an identity lists and removes its devices.
+
+import { Budget } from '../../protocol/core/edge/budget/budget.ts'
+import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import {
+  type EnrolRequest,
+  enrol,
+  entryCost,
+  isFresh,
+  NOTE_BYTES_MAX,
+  PREVIOUS_IDS_MAX,
+} from '../../protocol/users/directory.ts'
+import { pay, payerOf, payerOfRequest } from '../core/budget.ts'
+import type { EdgeContext, EdgeFeature, Routes } from '../core/feature.ts'
+import { refuse } from '../core/refusal.ts'
+import * as s from '../core/schema.ts'
+import {
+  admitUser,
+  entryChanged,
+  issuedAtMs,
+  ownerOf,
+  refusalOf,
+  shardOf,
+  type UserRefusal,
+} from './admission.ts'
+
+export { issuedAtMs, refusalOf }
+
+const Device = s.object({ id: s.peerId, name: s.text(), enrolledAtMs: s.ms, seenAtMs: s.ms }, 'Device')
+
+/** The one list of an identity's devices. Mail keeps it, because a device's position in the list selects its mailbox. */
+export interface DeviceStore {
+  list(c: EdgeContext, owner: PeerId): Promise<readonly s.TypeOf<typeof Device>[]>
+  /** Adds a device, unless it is listed already. Resolves to the reason if it is refused. */
+  add(c: EdgeContext, owner: PeerId, device: string, mayReplace: boolean): Promise<UserRefusal | undefined>
+  /** Removes a device, deletes its mail, and closes its mailbox's socket with `reason`. */
+  remove(
+    c: EdgeContext,
+    owner: PeerId,
+    device: string,
+    reason: 'device-removed' | 'identity-replaced',
+  ): Promise<void>
+}
+
+declare module '../core/feature.ts' {
+  interface EdgeFeature {
+    readonly devices?: DeviceStore
+  }
+}
+
+const devicesOf = (c: EdgeContext) => c.get('features').find(({ devices }) => devices)?.devices
+const callerOf = (c: EdgeContext) => peerIdText(c.get('pass').subject)
+
+const record = { userId: s.text(), id: s.peerId, previousIds: s.list(s.peerId) }
+const note = s.optional(s.text({ pattern: '^[\\w-]*$', maxLength: Math.ceil((NOTE_BYTES_MAX * 4) / 3) }))
+const query = { network: s.networkName }
+
+const routes: Routes = {
+  'GET /v1/users': {
+    summary: 'Look up a user by user id, or by the peer id of a current or replaced identity',
+    access: {},
+    priority: 'normal',
+    query: { ...query, userId: s.text({ maxLength: 512 }), peer: s.peerId },
+    responses: {
+      200: s.json('The user, if one has enrolled', s.object({ user: s.optional(s.object(record, 'User')) })),
+    },
+    handler: findUser,
+  },
+  'PUT /v1/users/me': {
+    summary: "Enrol the caller's identity and device for the user that its token names",
+    access: {},
+    query,
+    body: s.json(
+      'The device, and what it may replace',
+      s.object({
+        device: s.peerId,
+        replaces: s.anyOf(s.only('any'), s.list(s.peerId, { maxItems: PREVIOUS_IDS_MAX })),
+        replacesDevice: s.flag,
+        note,
+      }),
+    ),
+    bytesMax: 4 * NOTE_BYTES_MAX,
+    responses: {
+      200: s.json(
+        "The caller's entry, if it is a user",
+        s.object({ user: s.optional(s.object({ ...record, note })) }),
+      ),
+    },
+    errors: {
+      400: ['malformed'],
+      403: ['token-stale', 'device-removed'],
+      409: ['identity-conflict', 'too-many-devices'],
+    },
+    handler: enrolCaller,
+  },
+  'GET /v1/devices': {
+    summary: "List the devices of the caller's identity",
+    access: {},
+    query,
+    responses: { 200: s.json('The devices', s.object({ devices: s.list(Device) })) },
+    handler: async (c) => c.json({ devices: (await devicesOf(c)?.list(c, callerOf(c))) ?? [] }),
+  },
+  'DELETE /v1/devices/:id': {
+    summary: "Remove a device of the caller's identity, and revoke the user's earlier tokens",
+    access: {},
+    priority: 'high',
+    path: { id: s.peerId },
+    query,
+    responses: { 200: s.json('The device is no longer listed', s.object({ wasListed: s.flag })) },
+    errors: { 403: ['token-stale'] },
+    handler: removeDevice,
+  },
+}
+
+async function findUser(c: EdgeContext): Promise<Response> {
+  if (c.get('access') === undefined) return c.json({})
+  const { userId = '', peer } = c.req.query()
+  const entry = await (peer === undefined ? shardOf(c, userId).entry(userId) : ownerOf(c, peer as PeerId))
+  return c.json({ user: entry && { userId: entry.userId, id: entry.id, previousIds: entry.previousIds } })
+}
+
+async function enrolCaller(c: EdgeContext): Promise<Response> {
+  const [userId, id, request] = [c.get('userId'), callerOf(c), c.get('body') as EnrolRequest]
+  if (userId === undefined) return c.json({})
+  const applicant = { userId, id, issuedAtMs: issuedAtMs(c) }
+  const before = await shardOf(c, userId).entry(userId)
+  // The rules are applied here first, so that a refused enrolment writes nothing and leaves no claim on the identity.
+  let entry = enrol(before, applicant, request, Date.now())
+  if (typeof entry !== 'string' && entry !== before) {
+    // A replacement is charged to the address, because a thief could block it by using up the user's budget.
+    const payer = await (before === undefined ? payerOf(c) : payerOfRequest(c.req.raw, c.env))
+    await new Budget(c.env, Date.now).pay(payer, entryCost(c.get('bytes').length))
+    if ((await shardOf(c, id).claim(id, userId)) !== userId)
+      return refuse(c, ...refusalOf('identity-foreign'))
+    entry = await shardOf(c, userId).enrol(applicant, request)
+  }
+  if (typeof entry === 'string') return refuse(c, ...refusalOf(entry))
+  const [devices, previousId] = [devicesOf(c), entry.previousIds.at(-1)]
+  if (before?.id !== id) entryChanged(c, userId, [id, ...entry.previousIds])
+  // A repeated request finishes a replacement that was interrupted here.
+  if (previousId !== undefined && (before?.id !== id || request.replaces === 'any'))
+    for (const device of (await devices?.list(c, previousId)) ?? [])
+      await devices?.remove(c, previousId, device.id, 'identity-replaced')
+  const refusal = await devices?.add(c, id, request.device, request.replacesDevice)
+  if (refusal !== undefined) return refuse(c, ...refusalOf(refusal))
+  return c.json({ user: { userId, id, previousIds: entry.previousIds, note: entry.note } })
+}
+
+async function removeDevice(c: EdgeContext): Promise<Response> {
+  const [userId, id, device, devices] = [c.get('userId'), callerOf(c), c.req.param('id') ?? '', devicesOf(c)]
+  if (userId !== undefined && !isFresh(issuedAtMs(c), Date.now()))
+    return refuse(c, ...refusalOf('token-stale'))
+  const wasListed = (await devices?.list(c, id))?.some((each) => each.id === device) ?? false
+  // Adding the device has paid for its removal, so a thief cannot prevent that by using up the user's budget.
+  if (!wasListed) await pay(c, entryCost(0))
+  if (userId !== undefined) {
+    // The limit is the time in the caller's own token, so a difference between the issuer's clock and ours cannot refuse new tokens.
+    await shardOf(c, userId).revokeTokens(userId, issuedAtMs(c))
+    entryChanged(c, userId)
+  }
+  await devices?.remove(c, id, device, 'device-removed')
+  return c.json({ wasListed })
+}
+
+export const users: EdgeFeature = { name: 'users', routes, admit: admitUser }
