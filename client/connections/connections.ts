@@ -12,13 +12,13 @@ import {
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
+  type Contact,
   checkChoice,
   checkOptions,
   type Endpoint,
   type FeatureHost,
   nowMs,
   setAlarm,
-  type To,
 } from '../core/index.ts'
 import { Circuits } from './circuits.ts'
 import { Pool } from './pool.ts'
@@ -139,7 +139,7 @@ export class Connections {
     for (const overlay of this.overlays.values()) overlay.configured()
   }
 
-  hold(peer: To): HeldLink {
+  hold(peer: Contact | string): HeldLink {
     this.host.signal.throwIfAborted()
     const id = typeof peer === 'string' ? peer : peer?.id
     if (typeof id !== 'string') throw new TypeError('hold: the second argument must be a peer or its id')

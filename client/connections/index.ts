@@ -4,7 +4,15 @@
 import { LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
-import { type FeatureHost, hostOf, nowMs, type StreamShaper, type To, type Waypost } from '../core/index.ts'
+import {
+  type Contact,
+  type FeatureHost,
+  hostOf,
+  nowMs,
+  type PeerId,
+  type StreamShaper,
+  type Waypost,
+} from '../core/index.ts'
 import type {
   ConnectionsStatus,
   HeldLink,
@@ -58,7 +66,7 @@ export async function configure(waypost: Waypost, settings: Partial<ConnectionSe
  * console.log(link.state, link.roundTripMs)
  * link.release()
  */
-export async function hold(waypost: Waypost, peer: To): Promise<HeldLink> {
+export async function hold(waypost: Waypost, peer: Contact | PeerId): Promise<HeldLink> {
   return (await loaderOf(waypost).load()).hold(peer)
 }
 

@@ -281,11 +281,11 @@ export interface RoomEvents<Presence extends object> extends HandleEvents {
 export interface Contact {
   readonly id: PeerId
   /**
-   * Set by your server, in the peer's token or by `authorize`. The peer cannot choose it. It is undefined for messages that arrive through
-   * a mailbox.
+   * Set by your server, in the peer's token or by `authorize`. The peer cannot choose it. For mail, it comes from the edge's directory of
+   * users, and is undefined if the directory does not confirm one.
    */
   readonly userId?: string | undefined
-  /** Set by your server, in the same way as `userId`. */
+  /** Set by your server, in the same way as `userId`. Claims apply to a room, so senders on `waypost.channel()` never have any. */
   readonly claims?: Readonly<Claims> | undefined
 }
 
@@ -317,8 +317,11 @@ export interface Peer<Presence extends object = Fields> extends Contact {
 
 // ---- channels ----------------------------------------------------------------------------------------------------
 
-/** A recipient. A `Peer` addresses that one tab, while an id addresses all of the peer's tabs, or its mailbox. */
-export type To = Contact | PeerId
+/**
+ * A recipient. A `Peer` addresses that one tab. A peer id or a `userId` addresses all of the recipient's tabs and devices: on a room's
+ * channel those in the room, and on `waypost.channel()` also those that are offline. Requests, streams and files go to one connected tab.
+ */
+export type To = Contact | PeerId | { readonly userId: string }
 
 export interface SendOptions extends CallOptions {
   /** Decides which of the waiting messages is sent first. Default: 'normal'. */
@@ -336,6 +339,15 @@ export interface MailOptions extends SendOptions {
    * await mail.send('Lunch at noon?', { to: bob, ttlMs: 3_600_000 })
    */
   readonly ttlMs?: number
+  /**
+   * Also delivers the message to our own other tabs and devices, so that they can show both sides of a conversation. They get a `message`
+   * event in which `to` names the recipient. The copy is sent at once, whether or not the message reaches the recipient. Default: false.
+   *
+   * @example
+   * dm.on('message', (text, { from, to }) => show((to ?? from).userId, text))
+   * await dm.send('Hi', { to: { userId: 'bob' }, copyToSelf: true })
+   */
+  readonly copyToSelf?: boolean
 }
 
 export interface Receipt {
@@ -399,7 +411,13 @@ export interface IncomingFile {
 }
 
 export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
-  /** Resolves when the peer, or its mailbox, has the message. */
+  /**
+   * Resolves when the peer, or its mailbox, has the message.
+   *
+   * @throws {WaypostError} `user-unknown` if `to` names a user who has never connected.
+   * @example
+   * await waypost.channel('dm').send('Hi', { to: { userId: 'bob' } })
+   */
   send(message: Message, options: MailOptions & { readonly to: To }): Promise<Receipt>
   /**
    * Sends a message, and resolves with the value that the peer's listener returns.
@@ -449,6 +467,10 @@ export interface MessageInfo<From> {
   /** Unique among all messages from this sender. */
   readonly id: string
   readonly via: Via
+  /** When `send()` was called, according to the sender's clock, which may be wrong. */
+  readonly sentAt: Date
+  /** Set only on a copy of our own message from another tab or device (see `copyToSelf`). It names that message's recipient. */
+  readonly to?: Contact | undefined
 }
 
 export interface ChannelEvents<Message, Reply, From> {
@@ -462,7 +484,10 @@ export interface ChannelEvents<Message, Reply, From> {
   stream(stream: ByteStream, info: { readonly from: From }): void
   /** A peer offers a file. */
   file(file: IncomingFile, info: { readonly from: From }): void
-  /** Reports that a message sent to a mailbox has been delivered, has been read, or has failed. */
+  /**
+   * Reports the progress of a message on `waypost.channel()`, whichever path it took: `delivered` and then `read`, or `failed`. Each state is
+   * reported once, and only after `send()` has settled. Receipts require a persistent identity.
+   */
   receipt(receipt: MailReceipt): void
 }
 
@@ -470,6 +495,8 @@ export interface MailReceipt {
   /** The id from the `Receipt` that `send()` returned. */
   readonly id: string
   readonly to: PeerId
+  /** The recipient's user, on an edge with logins. */
+  readonly userId?: string | undefined
   /** `delivered` means that the peer's device has the message, and `read` means that a listener has handled it. */
   readonly state: 'delivered' | 'read' | 'failed'
 }

@@ -9,7 +9,6 @@ import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
-import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { LATE_ATTEMPT_MS } from '../../protocol/core/reconnecting-socket/limits.ts'
 import { JOIN_WITHIN_MS, TIMEOUT_MAX_MS } from '../../protocol/core/room/client/limits.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
@@ -31,7 +30,7 @@ import { Listeners } from './base/listeners.ts'
 import { oncePerMicrotask } from './base/machine-runner.ts'
 import { checkOptions } from './base/options.ts'
 import { watchNetwork, watchPageHide } from './base/page-events.ts'
-import { type ClientReport, contactOf, type Endpoint } from './base/types.ts'
+import { addressOf, belongsTo, type ClientReport, type Endpoint } from './base/types.ts'
 import { Channels } from './channels/channels.ts'
 import {
   type ChannelOwner,
@@ -82,6 +81,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   /** The client's own channels belong to no room, so every message on them needs the `to` option. */
   readonly room = ''
   readonly extraSendOptions = ROUTER_OPTIONS
+  readonly wantsReceipts: boolean
   readonly formerRooms = new FormerRooms()
   presenceVersion = 0
   readonly views = new Map<string, RoomView<Fields>>()
@@ -98,6 +98,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   /** `openFeatures` loads and opens the features that every client has. */
   constructor(parts: ClientParts, openFeatures: (waypost: Waypost) => Promise<unknown>) {
     this.parts = parts
+    this.wantsReceipts = parts.isPersistent
     this.links = new Links(parts, this)
     this.#openFeatures = lazy(() => openFeatures(this.api))
     this.#stopWatching = [
@@ -211,7 +212,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   receive(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
     // Unreliable messages from features also arrive here.
     if (bytes[0] === SERVICE_FEATURE) return this.receiveService(from, 'service', bytes, handling.finish)
-    const message = this.#decode(from, bytes, via, handling)
+    const message = this.decode(from, bytes, via, handling)
     if (message === undefined) return
     if (message.room !== '') {
       const view = this.views.get(message.room)
@@ -224,24 +225,16 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
       return this.features
         ? this.features.hold(from, bytes, via, handling)
         : reject(this, message, 'unwanted')
-    const deliver = (handling: Handling) =>
-      this.channels.receive({ ...message, handling, from: contactOf(from) })
+    const sender = { id: from.id, userId: from.access?.userId }
+    const deliver = (handling: Handling) => this.channels.receive({ ...message, handling, from: sender })
     const [, id] = message.values
     const router = this.features?.extensions.messageRouter
     if (router === undefined || !(id instanceof Uint8Array)) deliver(handling)
-    else router.receive({ from: from.id, id, data: bytes, via, handling }, deliver)
-  }
-
-  /** Receives a message that arrived through a feature, such as mail. It must be for one of the client's own channels. */
-  receiveRouted(from: Endpoint, bytes: Uint8Array, via: Via, handling: Handling): void {
-    const message = this.#decode(from, bytes, via, handling)
-    if (message === undefined) return
-    if (isForClientChannel(message)) this.channels.receive({ ...message, from: contactOf(from) })
-    else reject(this, message, 'invalid')
+    else router.receive({ from: sender, id, data: bytes, via, handling }, deliver)
   }
 
   /** Returns undefined if the message is rejected. */
-  #decode(from: Endpoint, bytes: Uint8Array, via: Via, handling: Handling): ReceivedMessage | undefined {
+  decode(from: Endpoint, bytes: Uint8Array, via: Via, handling: Handling): ReceivedMessage | undefined {
     if (this.links.blocked.has(from.id)) return void reject(this, { handling }, 'unwanted')
     const message = decodeMessage(from, bytes, via, handling)
     if (message === undefined) return void reject(this, { handling }, 'invalid')
@@ -287,25 +280,17 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     channel = '',
   ): Promise<Via> {
     if (to === undefined) throw new TypeError('send: `to` is missing; name a peer')
-    const peer = (typeof to === 'string' ? to : to.id) as PeerId
-    const link = this.#linkTo(to, 'send')
+    const router = this.features?.extensions.messageRouter
+    if (router && id && options.reliable !== false)
+      return router.send({ to, channel, id, data: bytes, options })
+    const link = this.linkTo(to, 'send')
     if (options.reliable === false) {
       link?.connect()
       link?.sendDatagram(bytes)
       return link?.via ?? 'relay'
     }
-    const byLink = async (path: PeerLink | undefined, timeoutMs = DEFAULT_TIMEOUT_MS) =>
-      path?.send(options.isUnordered ? 'replies' : 'control', bytes, { ...options, timeoutMs }) ??
-      this.#unreachable(peer)
-    const isForEndpoint = link !== undefined && link.connectionId === (to as Partial<Endpoint>).connectionId
-    const router = this.features?.extensions.messageRouter
-    if (router === undefined || isForEndpoint || id === undefined) return byLink(link, options.timeoutMs)
-    // The router may hold the message for a while, and by then another link may lead to the peer.
-    const newest = {
-      endpoint: () => this.#linkTo(to)?.connectionId,
-      send: (timeoutMs: number) => byLink(this.#linkTo(to, 'send'), timeoutMs),
-    }
-    return router.send({ to: peer, channel, id, data: bytes, options, isConnected: !!link, link: newest })
+    const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
+    return link?.send(options.isUnordered ? 'replies' : 'control', bytes, limits) ?? this.#unreachable(to)
   }
 
   /** Number of the application's reliable messages that have not been delivered yet. */
@@ -316,9 +301,8 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   }
 
   checkRight(to?: To): void {
-    const peer = typeof to === 'string' ? to : to?.id
     for (const room of this.rooms.values())
-      if (room.members.some(({ id }) => id === peer))
+      if (to && room.members.some((member) => belongsTo(member, to)))
         room.connection.machine.roster.requireRight(this.parts.identity, 'mail')
   }
 
@@ -327,24 +311,27 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   }
 
   endpointOf(to: To): Endpoint {
-    return this.#linkTo(to, 'request') ?? this.#unreachable(typeof to === 'string' ? to : to.id)
+    return this.linkTo(to, 'request') ?? this.#unreachable(to)
   }
 
   /**
-   * Returns the link to the endpoint in `to`. If that endpoint is not connected, returns the link to another endpoint of the peer. If
+   * Returns the link to the endpoint in `to`. If that endpoint is not connected, returns the link to another endpoint of the peer or user. If
    * `what` names a call of the application, this throws when `to` is invalid or the client is closed.
    */
-  #linkTo(to: To, what?: string): PeerLink | undefined {
-    const { id, connectionId = '' } = (typeof to === 'string' ? { id: to } : to) as Partial<Endpoint> &
-      Contact
-    const toEndpoint = this.links.all.get(connectionId)
-    const toPeer = () => (what === undefined ? this.links.of(id) : this.links.find(id, what))
+  linkTo(to: To, what?: string): PeerLink | undefined {
+    const { links } = this
+    const isOfUser = (link: PeerLink) => link.isVisible && belongsTo(link, to)
+    const { id = [...links.all.values()].findLast(isOfUser)?.id, connectionId = '' } = addressOf(to)
+    if (id === undefined) return undefined
+    const toEndpoint = links.all.get(connectionId)
+    const toPeer = () => (what === undefined ? links.of(id) : links.find(id, what))
     const link = toEndpoint?.isKnown && toEndpoint.id === id ? toEndpoint : toPeer()
     return link?.isVisible ? link : undefined
   }
 
-  #unreachable(peer: string): never {
-    throw new WaypostError('peer-unreachable', `the peer ${peer} is in no room with this client`)
+  #unreachable(to: To): never {
+    const { id, userId } = addressOf(to)
+    throw new WaypostError('peer-unreachable', `the peer ${id ?? userId} is in no room with this client`)
   }
 
   // ---- streams -------------------------------------------------------------------------------------------------------
@@ -454,6 +441,6 @@ function reportOf({ parts, links, rooms, streams, features, drops }: WaypostClie
 }
 
 /** True for a message or a request outside any room. Replies do not count; they carry a request number instead of a channel name. */
-function isForClientChannel({ room, values }: ReceivedMessage): boolean {
+export function isForClientChannel({ room, values }: ReceivedMessage): boolean {
   return room === '' && typeof values[0] === 'string'
 }

@@ -2,7 +2,7 @@
 // such as messages to offline peers and `room.addMedia`. A feature supplies them with `host.extend()`.
 
 import type { Share } from '../../protocol/core/base/traffic.ts'
-import type { MailOptions, MailReceipt, Room, To, Via } from './api.ts'
+import type { Contact, MailOptions, MailReceipt, Room, To, Via } from './api.ts'
 import type { Endpoint, FeatureStatus, PeerId } from './base/types.ts'
 import type { Handling, PeerLink } from './link/peer-link.ts'
 import type { DirectExtensions } from './webrtc/direct-path.ts'
@@ -22,16 +22,14 @@ export interface Extensions extends DirectExtensions {
 }
 
 /** Options of `send()` that the core passes on to the message router, which validates them. Without a router, they have no effect. */
-export const ROUTER_OPTIONS: readonly (keyof MailOptions)[] = ['ttlMs']
+export const ROUTER_OPTIONS: readonly (keyof MailOptions)[] = ['ttlMs', 'copyToSelf']
 
 export interface MessageRouter {
   /** Called by `host.extend()`, to give the router access to the client's channels. */
   install(port: RouterPort): void
   /** Number of undelivered messages that no call of `send()` is waiting for. `status().unsent` includes it. */
   readonly unsent: number
-  /**
-   * Sends a message that is addressed to a peer rather than to one particular endpoint. The application's `send()` settles with the result.
-   */
+  /** Sends a reliable message. The application's `send()` settles with the result. */
   send(message: RoutedMessage): Promise<Via>
   /** Inspects a message that arrived over a link. The router either calls `deliver`, or settles the message's `handling` itself. */
   receive(message: LinkedMessage, deliver: (handling: Handling) => void): void
@@ -41,35 +39,31 @@ export interface MessageRouter {
 
 export interface RouterPort {
   /** Passes a message to one of the client's channels, after the router has received it over its own transport. */
-  deliver(from: PeerId, data: Uint8Array, via: Via, handling: Handling): void
+  deliver(parties: { from: Contact; to?: Contact }, data: Uint8Array, via: Via, handling: Handling): void
+  /**
+   * Returns the endpoint that a message to this recipient would reach over a link right now. If `what` names a call of the application, this
+   * throws when `to` is invalid or the client is closed.
+   */
+  endpointOf(to: To, what?: string): Endpoint | undefined
+  /** Sends a message over that link. Settles when the link has delivered it or given up. */
+  sendByLink(to: To, data: Uint8Array, options: MailOptions): Promise<Via>
   /** Emits a `receipt` event on the named channel, or on all channels if the name is not known. */
   emitReceipt(receipt: MailReceipt, channel?: string): void
-  /** Like `host.isBlocked`, but reads the storage, so it also covers peers that were blocked in the identity's other tabs. */
+  /** Like `host.isBlocked`, but reads the storage, so it also covers peers that were blocked in other tabs. False if the read fails. */
   isBlocked(peer: PeerId): Promise<boolean>
 }
 
 export interface RoutedMessage {
-  readonly to: PeerId
+  readonly to: To
   readonly channel: string
   /** The message has the same id on every route, so that the receiver can drop duplicates. */
   readonly id: Uint8Array
   readonly data: Uint8Array
   readonly options: MailOptions
-  /** Whether the client had a link to the peer when the application sent the message. */
-  readonly isConnected: boolean
-  readonly link: MessageLink
-}
-
-/** A link to the peer's newest endpoint. The endpoint can change while the router holds the message. */
-export interface MessageLink {
-  /** Returns the connection id of the peer's newest endpoint, or undefined while there is no link. */
-  endpoint(): string | undefined
-  /** Sends the message over the link. Settles when the link has delivered it or given up. */
-  send(timeoutMs: number): Promise<Via>
 }
 
 export interface LinkedMessage {
-  readonly from: PeerId
+  readonly from: Contact
   readonly id: Uint8Array
   readonly data: Uint8Array
   readonly via: Via

@@ -16,7 +16,6 @@ export type { EdgeRequest } from './edge/edge-fetch.ts'
 export type { FeatureSocket, FeatureSocketOptions } from './edge/feature-socket.ts'
 export type {
   LinkedMessage,
-  MessageLink,
   MessageRouter,
   RoutedMessage,
   RouterPort,
@@ -34,11 +33,11 @@ export {
   nowMs,
   REAL_TIME,
   setAlarm,
-  setLeaseAlarm,
   type Time,
   wallClockMs,
   watchClock,
 } from './base/clock.ts'
+export { setLeaseAlarm } from './base/lease-alarm.ts'
 export { MachineRunner, oncePerMicrotask } from './base/machine-runner.ts'
 export { watchNetwork } from './base/page-events.ts'
 
@@ -68,7 +67,7 @@ export type {
 export { loadFailed } from './base/lazy-code.ts'
 export { Listeners } from './base/listeners.ts'
 export { checkChoice, checkDuration, checkOptions, refuseUnknown } from './base/options.ts'
-export { contactOf } from './base/types.ts'
+export { addressOf, belongsTo, contactOf } from './base/types.ts'
 export { within } from './base/within.ts'
 export { Channels } from './channels/channels.ts'
 export { whenHandled } from './channels/messages.ts'

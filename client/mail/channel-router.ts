@@ -3,21 +3,29 @@
 // through the mailbox too.
 //
 // The router is installed by the time `connect()` resolves, while the rest of mail is still loading, so the router is also responsible
-// for enforcing `timeoutMs`.
+// for enforcing `timeoutMs`. It hides the differences between the paths from the application: it finds the peer of a user, and reports
+// each receipt once and in order.
+//
+// A copy for our own devices (`copyToSelf`) is a mail message to our own identity, with an id of its own. It contains the recipient and
+// the original message, and is only unpacked if our own identity has sent it.
 
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
+import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { unlessMalformed } from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
+import { sleep } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_TTL_MAX_MS } from '../../protocol/mail/limits.ts'
 import {
+  addressOf,
   checkDuration,
   type FeatureHost,
   type Handling,
   type LinkedMessage,
   type MailReceipt,
-  type MessageLink,
   type MessageRouter,
   nowMs,
   type Receipt,
@@ -26,7 +34,17 @@ import {
   setAlarm,
   UNACKNOWLEDGED,
   type Via,
+  within,
 } from '../core/index.ts'
+import type { UserLookups } from './user-lookups.ts'
+
+/** A link to the peer's newest endpoint. The endpoint can change while a message waits. */
+export interface MessageLink {
+  /** Returns the connection id of the peer's newest endpoint, or undefined while there is no link. */
+  endpoint(): string | undefined
+  /** Sends the message over the link. Settles when the link has delivered it or given up. */
+  send(timeoutMs: number): Promise<Via>
+}
 
 export interface OutgoingMessage {
   readonly to: PeerId
@@ -44,6 +62,8 @@ export interface OutgoingMessage {
 
 export interface ReceivedMessage {
   readonly from: PeerId
+  /** The sender's user, as the room of the link or the directory has confirmed it. */
+  readonly userId: string | undefined
   readonly id: string
   readonly data: Uint8Array
   readonly via: Via
@@ -53,6 +73,7 @@ export interface ReceivedMessage {
 export interface MailHandler {
   /** Number of undelivered messages that this client took over from other tabs or from earlier runs. */
   readonly inherited: number
+  readonly users: UserLookups
   /**
    * Called for every outgoing message, even if the peer is connected, because any link may fail. Resolves when the peer, or its
    * mailbox, has the message.
@@ -63,7 +84,9 @@ export interface MailHandler {
    * begins with an odd byte is forwarded to the identity's other tabs. `handled` settles like the result of
    * `MessageOutlet.deliver`.
    */
-  isNew(from: PeerId, id: Uint8Array, data: Uint8Array, via: Via, handled: Promise<boolean>): Promise<boolean>
+  isNew(message: ReceivedMessage, handled: Promise<boolean>): Promise<boolean>
+  /** Called when a link has delivered a message. Without our access key, the peer could not mail its receipts. */
+  sendAccessKey(to: PeerId): Promise<void>
   /** Called when a peer has left, so its link can no longer deliver messages. */
   peerLeft(peer: PeerId): void
 }
@@ -74,9 +97,29 @@ export interface MessageOutlet {
   deliver(message: ReceivedMessage): Promise<boolean>
   /** Resolves to true if any tab of the identity has blocked the peer. */
   isBlocked(peer: PeerId): Promise<boolean>
+  userOf(peer: PeerId): Promise<string | undefined>
   /** Reports the outcome of a sent message to the application. */
   report(receipt: MailReceipt): void
 }
+
+type OwnCopy = readonly [to: PeerId, userId: string | undefined, original: Uint8Array]
+
+/** What the application has been told about a message that our identity has sent. */
+interface Progress {
+  /** Undefined if the message comes from another tab or an earlier run. Its receipts then go to all channels. */
+  readonly channel?: string
+  /** The call of `send()`. */
+  readonly call?: Promise<unknown>
+  readonly userId?: string | undefined
+  /** Resolves to the recipient's user once receipts may be reported. */
+  ready?: Promise<string | undefined>
+  state?: MailReceipt['state']
+}
+
+/** A message's state only moves forward in this order. With several devices, one may read a message that another has refused. */
+const RECEIPT_ORDER = [undefined, 'delivered', 'failed', 'read']
+/** How many messages' progress is remembered. Receipts for older ones go to all channels, and may be repeated. */
+const PROGRESS_MAX = 4_096
 
 const routers = new WeakMap<FeatureHost, ChannelRouter>()
 
@@ -94,12 +137,9 @@ class ChannelRouter implements MessageRouter {
   readonly #host: FeatureHost
   #port!: RouterPort
   #mail: MailHandler | undefined
-  /**
-   * The channel of each mailed message, by message id. Receipts for messages from an earlier run go to all
-   * channels.
-   */
-  readonly #channels = new Map<string, string>()
-  /** The number of messages that are still being sent after their `send()` timed out. */
+  /** Keyed by recipient and message id, so that one peer's receipts cannot affect a message to another. */
+  readonly #progress = new BoundedMap<string, Progress>(PROGRESS_MAX)
+  /** The number of messages that are still being sent although no `send()` waits for them. */
   #overdue = 0
   /** Keeps received messages in order while each is checked for being a duplicate. */
   #receiving: Promise<unknown> = Promise.resolve()
@@ -116,13 +156,20 @@ class ChannelRouter implements MessageRouter {
   attach(mail: MailHandler): MessageOutlet {
     this.#mail = mail
     return {
-      deliver: ({ from, data, via }) => {
+      deliver: async ({ from: id, userId, data, via }) => {
+        const from = { id, userId }
         const [handling, handled] = observeHandling({ ...UNACKNOWLEDGED, isStored: via === 'mailbox' })
-        this.#port.deliver(from, data, via, handling)
+        if (id === this.#host.self.id) {
+          const [to, user, original] = (unlessMalformed(() => decodeCbor(data)) ?? []) as Partial<OwnCopy>
+          if (to === undefined || !(original instanceof Uint8Array)) return false
+          const recipient = { id: to, userId: user ?? (await mail.users.userOf(to)) }
+          this.#port.deliver({ from, to: recipient }, original, via, handling)
+        } else this.#port.deliver({ from }, data, via, handling)
         return handled
       },
+      userOf: (peer) => mail.users.userOf(peer),
       isBlocked: this.#port.isBlocked,
-      report: (receipt) => this.#report(receipt),
+      report: (receipt) => void this.#report(receipt),
     }
   }
 
@@ -130,43 +177,105 @@ class ChannelRouter implements MessageRouter {
     return this.#overdue + (this.#mail?.inherited ?? 0)
   }
 
+  async send(message: RoutedMessage): Promise<Via> {
+    const { timeoutMs = DEFAULT_TIMEOUT_MS, ttlMs, copyToSelf } = message.options
+    checkDuration('send: ttlMs', ttlMs, MAIL_TTL_MAX_MS)
+    const deadlineMs = nowMs() + timeoutMs
+    const address = addressOf(message.to)
+    const userId = address.id === undefined ? address.userId : undefined
+    const to = address.id ?? (await this.#peerOf(message, deadlineMs, false))
+    const call = this.#sendTo(to, userId, message, deadlineMs)
+    if (copyToSelf) this.#copyToSelf(to, userId, message)
+    return call.catch(async (error: WaypostError) => {
+      if (userId === undefined || error.code !== 'peer-unreachable') throw error
+      // The user may have replaced the identity that we remember, which erases its mailboxes.
+      const current = await this.#peerOf(message, deadlineMs, true).catch(() => to)
+      if (current === to) throw error
+      return this.#sendTo(current, userId, message, deadlineMs)
+    })
+  }
+
+  /** Finds the peer of a user. If we have never seen the user in the directory, a room may still know a connected peer as that user. */
+  #peerOf({ to, options: { signal } }: RoutedMessage, deadlineMs: number, isFresh: boolean): Promise<PeerId> {
+    const userId = addressOf(to).userId as string
+    const limits = { timeoutMs: Math.ceil(deadlineMs - nowMs()), signal, closed: this.#host.signal }
+    return within(`looking up the user '${userId}'`, limits, async () => {
+      await this.#host.allOpen
+      try {
+        if (this.#mail === undefined) throw this.#unavailable(userId)
+        return await this.#mail.users.peerOf(userId, isFresh)
+      } catch (error) {
+        return (!isFresh && this.#port.endpointOf(to)?.id) || Promise.reject(error)
+      }
+    })
+  }
+
+  /** Throws at once if the recipient is invalid. */
+  #sendTo(to: PeerId, userId: string | undefined, message: RoutedMessage, deadlineMs: number): Promise<Via> {
+    const { channel, data, options } = message
+    const id = toBase64url(message.id)
+    const endpoint = this.#port.endpointOf(userId === undefined ? message.to : to, 'send')
+    const isForTab = endpoint !== undefined && endpoint.connectionId === addressOf(message.to).connectionId
+    const sending = isForTab
+      ? this.#port.sendByLink(message.to, data, options)
+      : this.#send(to, endpoint !== undefined, message)
+    const call = isForTab ? sending : this.#waitFor(sending, { to, id }, message, deadlineMs)
+    this.#progress.set(`${to} ${id}`, { channel, call, userId: userId ?? endpoint?.access?.userId })
+    const delivered = (via: Via) => {
+      if (via === 'mailbox') return
+      void this.#mail?.sendAccessKey(to)
+      void this.#report({ to, id, state: 'delivered' })
+    }
+    sending.then(delivered, () => {}) // `call` or a receipt reports a failure.
+    return call
+  }
+
   /**
    * `timeoutMs` limits how long the caller waits, but does not cancel delivery. An outcome that comes after the timeout is reported as a
    * receipt.
    */
-  async send(message: RoutedMessage): Promise<Via> {
-    const { to, channel, options } = message
-    const { timeoutMs = DEFAULT_TIMEOUT_MS } = options
-    checkDuration('send: ttlMs', options.ttlMs, MAIL_TTL_MAX_MS)
-    const id = toBase64url(message.id)
-    const sending = this.#send(message, timeoutMs)
+  #waitFor(
+    sending: Promise<Via>,
+    { to, id }: { readonly to: PeerId; readonly id: string },
+    { options: { timeoutMs = DEFAULT_TIMEOUT_MS } }: RoutedMessage,
+    deadlineMs: number,
+  ): Promise<Via> {
     const timeout = Promise.withResolvers<never>()
-    const alarm = setAlarm(nowMs() + timeoutMs, () => {
+    const alarm = setAlarm(deadlineMs, () => {
       const cause = this.#host.edge.problem
       const why = cause ? ` (${cause.message})` : ''
       const problem = `neither the peer ${to} nor its mailbox confirmed the message within ${timeoutMs} ms${why}`
       const hint = 'The client keeps trying, so do not send it again. A `receipt` event reports the outcome.'
       timeout.reject(new WaypostError('timeout', problem, { hint, cause, messageId: id }))
-      this.#overdue++
-      void sending
-        .finally(() => this.#overdue--)
-        .then(
-          (via) => via === 'mailbox' || this.#report({ to, id, state: 'delivered' }),
-          // If the client was closed, the message is still in the outbox, so it has not failed.
-          ({ code }) => code === 'closed' || this.#report({ to, id, state: 'failed' }),
-        )
+      // If the client was closed, the message is still in the outbox, so it has not failed.
+      this.#continue(sending, ({ code }) => code === 'closed' || this.#report({ to, id, state: 'failed' }))
     })
-    const via = await Promise.race([sending, timeout.promise]).finally(alarm.cancel)
-    if (via === 'mailbox') this.#channels.set(id, channel)
-    return via
+    return Promise.race([sending, timeout.promise]).finally(alarm.cancel)
+  }
+
+  /** Counts a message as unsent while it is being sent in the background. */
+  #continue(sending: Promise<unknown>, failed: (error: WaypostError) => unknown): void {
+    this.#overdue++
+    void sending.finally(() => this.#overdue--).catch(failed)
+  }
+
+  #copyToSelf(to: PeerId, userId: string | undefined, message: RoutedMessage): void {
+    const { self, suite, reportFailure } = this.#host
+    const data = encodeCbor([to, userId, message.data] satisfies OwnCopy, 'copy')
+    const sending = this.#send(self.id, false, { ...message, id: suite.random(message.id.length), data })
+    // `peer-unreachable` means that we have no other device.
+    this.#continue(
+      sending,
+      (error) => error.code === 'peer-unreachable' || reportFailure('copying mail')(error),
+    )
   }
 
   receive({ from, id, data, via, handling }: LinkedMessage, deliver: (handling: Handling) => void): void {
     this.#receiving = this.#receiving.then(async () => {
       await this.#host.allOpen
       const [observed, handled] = observeHandling(handling)
-      if (this.#mail === undefined || (await this.#mail.isNew(from, id, data, via, handled)))
-        return deliver(observed)
+      const message = { from: from.id as PeerId, userId: from.userId, id: toBase64url(id), data, via }
+      if (this.#mail === undefined || (await this.#mail.isNew(message, handled))) return deliver(observed)
       this.#host.dropped('duplicate')
       handling.finish()
     })
@@ -176,22 +285,41 @@ class ChannelRouter implements MessageRouter {
     this.#mail?.peerLeft(peer)
   }
 
-  async #send({ to, id, data, options, isConnected, link }: RoutedMessage, timeoutMs: number): Promise<Via> {
+  async #send(to: PeerId, isConnected: boolean, { id, data, options }: RoutedMessage): Promise<Via> {
     await this.#host.allOpen // If mail failed to load, this tries again.
     const { priority = 'normal', ttlMs, signal } = options
+    const link: MessageLink = {
+      endpoint: () => this.#port.endpointOf(to)?.connectionId,
+      send: (timeoutMs) => this.#port.sendByLink(to, data, { ...options, timeoutMs }),
+    }
     if (this.#mail !== undefined)
       return (await this.#mail.send({ to, id, data, priority, ttlMs, signal, isConnected, link })).via
-    if (isConnected) return link.send(timeoutMs)
-    throw new WaypostError('peer-unreachable', `the peer ${to} is in no room with this client`, {
+    if (isConnected) return this.#port.sendByLink(to, data, options)
+    throw this.#unavailable(to)
+  }
+
+  #unavailable(to: string): WaypostError {
+    return new WaypostError('peer-unreachable', `the peer ${to} is in no room with this client`, {
       cause: this.problem,
       hint: 'Mail did not open. `cause` says why.',
     })
   }
 
-  #report(receipt: MailReceipt): void {
-    const channel = this.#channels.get(receipt.id)
-    if (receipt.state !== 'delivered') this.#channels.delete(receipt.id)
-    this.#port.emitReceipt(receipt, channel)
+  /** Receipts can be repeated, reordered or merged on their way, and each of the peer's devices sends its own. */
+  async #report({ to, id, state }: MailReceipt): Promise<void> {
+    if (to === this.#host.self.id) return
+    const progress = this.#progress.get(`${to} ${id}`) ?? {}
+    this.#progress.set(`${to} ${id}`, progress)
+    // The application learns the message's id from `send()`, so let the code that awaits that call run first.
+    progress.ready ??= Promise.allSettled([progress.call])
+      .then(() => sleep(0))
+      .then(() => progress.userId ?? this.#mail?.users.userOf(to as PeerId))
+    const userId = await progress.ready
+    const before = progress.state
+    if (RECEIPT_ORDER.indexOf(state) <= RECEIPT_ORDER.indexOf(before)) return
+    progress.state = state
+    const states = before === undefined && state === 'read' ? (['delivered', state] as const) : [state]
+    for (const state of states) this.#port.emitReceipt({ id, to, userId, state }, progress.channel)
   }
 }
 

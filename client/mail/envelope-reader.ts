@@ -179,7 +179,9 @@ const DELETE_TOGETHER_MS = 20
 /** How many messages that arrived over a link are remembered, in case a mailed copy follows and needs a `read` receipt. */
 const HANDLED_BY_LINK_MAX = 4_096
 
-interface FinishedMessage extends InboxMessage {
+interface FinishedMessage extends Pick<InboxMessage, 'from' | 'id'> {
+  /** The message's number in storage. A message from a link has none. */
+  readonly order?: number
   readonly state: 'read' | 'failed'
 }
 
@@ -192,7 +194,7 @@ interface Batch {
 
 export class EnvelopeReader {
   readonly #state: MailState
-  readonly #outlet: Pick<MessageOutlet, 'deliver' | 'isBlocked'>
+  readonly #outlet: Omit<MessageOutlet, 'report'>
   readonly #listener: ReaderListener
   readonly #inbox = new Inbox()
   readonly #reassembly: Reassembly
@@ -207,11 +209,7 @@ export class EnvelopeReader {
   /** Messages that the application has handled, but whose deletion is not committed yet. */
   #undeleted = 0
 
-  constructor(
-    state: MailState,
-    outlet: Pick<MessageOutlet, 'deliver' | 'isBlocked'>,
-    listener: ReaderListener,
-  ) {
+  constructor(state: MailState, outlet: Omit<MessageOutlet, 'report'>, listener: ReaderListener) {
     this.#state = state
     this.#outlet = outlet
     this.#listener = listener
@@ -242,11 +240,14 @@ export class EnvelopeReader {
   }
 
   /**
-   * Records that the application has handled a message before any mailed copy arrived. Such a copy is dropped, but its sender may have
-   * been told `via: 'mailbox'`, and then waits for a `read` receipt.
+   * Records that the application has handled a message before any mailed copy arrived. Its id is committed as promptly as the deletion of a
+   * mailed message, so that a copy is dropped even after a quick reload. The copy gets a `read` receipt of its own, because its sender may
+   * have restarted and be waiting for one.
    */
   handledByLink(from: PeerId, id: Uint8Array): void {
+    if (!this.#state.ids.add(from, id)) return
     this.#handledByLink.set(keyOf(from, id), true)
+    this.#deleteSoon({ from, id, state: 'read' })
   }
 
   /** Commits pending deletions, so that handled messages are not delivered again. */
@@ -263,12 +264,19 @@ export class EnvelopeReader {
   deliver(): void {
     this.#inbox.drain(
       () => !this.#isClosed,
-      (message) => {
+      async (message) => {
         const { from, id, data } = message
+        const userId = await this.#outlet.userOf(from)
+        if (this.#isClosed) return
         this.#waiting.delete(keyOf(from, id))
-        return this.#outlet
-          .deliver({ from, id: toBase64url(id), data, via: 'mailbox' })
-          .then((isHandled) => this.#deleteSoon({ ...message, state: isHandled ? 'read' : 'failed' }))
+        const isHandled = await this.#outlet.deliver({
+          from,
+          userId,
+          id: toBase64url(id),
+          data,
+          via: 'mailbox',
+        })
+        this.#deleteSoon({ ...message, state: isHandled ? 'read' : 'failed' })
       },
     )
   }
@@ -390,9 +398,7 @@ export class EnvelopeReader {
   }
 
   async #deleteHandled(): Promise<void> {
-    const handled = this.#handled
-    this.#handled = []
-    if (handled.length > 0) await this.#state.exclusively(() => this.#delete(handled))
+    await this.#state.exclusively(() => this.#delete(this.#handled.splice(0)))
   }
 
   /**
@@ -400,12 +406,15 @@ export class EnvelopeReader {
    * them again.
    */
   async #delete(messages: readonly FinishedMessage[]): Promise<void> {
+    if (messages.length === 0) return
     const changes: Changes = new Map()
     for (const { order, from, id, state } of messages) {
-      changes.set(IN + order, undefined)
+      if (order !== undefined) changes.set(IN + order, undefined)
       this.#state.addReceipt(from, { id, state }, changes)
     }
+    this.#state.ids.save(changes)
     if (!(await this.#commit(changes))) {
+      this.#state.ids.unsaved(changes)
       this.#handled.push(...messages)
       if (!this.#isClosed) setTimeout(() => void this.#deleteHandled(), RETRY_MS)
       return

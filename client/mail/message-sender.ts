@@ -34,14 +34,13 @@ import {
   type Alarm,
   leaseClockMs,
   type MailReceipt,
-  type MessageLink,
   nowMs,
   type Receipt,
   type Storage,
   setAlarm,
   wallClockMs,
 } from '../core/index.ts'
-import type { OutgoingMessage } from './channel-router.ts'
+import type { MessageLink, OutgoingMessage } from './channel-router.ts'
 import type { DeviceDirectory } from './devices.ts'
 import type { Outbox } from './outbox.ts'
 import { COPY_SUFFIX, partsOf, unreadMessages } from './outbox-message.ts'
@@ -57,7 +56,7 @@ const MAIL_OUTBOX_BYTES_MAX = 32 * MIB
  * How long the first message to a peer waits for that peer's device list before it is sent over the link
  * anyway.
  */
-const DEVICES_WAIT_MS = 2_000
+export const DEVICES_WAIT_MS = 2_000
 
 /**
  * How many messages a flow keeps for the link after the mailbox of a connected peer has stored them. They cover the time that a receipt

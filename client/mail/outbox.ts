@@ -310,7 +310,7 @@ export class Outbox {
     if (addresses === undefined) return 'later'
     const recipients: Recipients = new Map()
     let why: 'no-mailbox' | 'later' | WaypostError = 'no-mailbox'
-    for (const address of addresses) {
+    for (const address of addresses.filter((address) => address !== this.#state.address)) {
       const bundle = await this.#access.fetchBundle(address)
       if (bundle === 'unreachable') return 'later'
       if (typeof bundle !== 'string' && !(bundle instanceof WaypostError)) recipients.set(address, bundle)

@@ -195,17 +195,6 @@ export class MailState {
     })
   }
 
-  /**
-   * Saves the ids of messages that arrived over links. If the commit fails, the next one includes them again.
-   */
-  saveIds(): Promise<void> {
-    return this.exclusively(async () => {
-      const changes: Changes = new Map()
-      this.ids.save(changes)
-      if (changes.size > 0) await this.storage.commit(changes).catch(() => this.ids.unsaved(changes))
-    })
-  }
-
   // ---- peers ---------------------------------------------------------------------------------------------------
 
   peer(id: DeviceAddress): PeerState {
@@ -305,10 +294,17 @@ export class MailState {
     return [...this.#receipts.keys()]
   }
 
-  /** Queues a receipt. It replaces any unsent receipt for the same message, so `read` and `failed` replace `delivered`. */
+  /**
+   * Queues a receipt, unless it is for a copy from one of our own devices. `read` and `failed` replace an unsent receipt for the same message.
+   * Messages over links cost a stranger nothing, so the receipts of the oldest peer are dropped if there are too many peers.
+   */
   addReceipt(id: PeerId, receipt: MailReceipt, changes: Changes): void {
-    const receipts = [...this.receiptsFor(id).filter((one) => !equalBytes(one.id, receipt.id)), receipt]
-    this.#setReceipts(id, receipts.slice(-MAIL_UNSENT_RECEIPTS_MAX), changes)
+    const others = this.receiptsFor(id).filter((one) => !equalBytes(one.id, receipt.id))
+    const isRedundant = receipt.state === 'delivered' && others.length < this.receiptsFor(id).length
+    if (isRedundant || this.address.startsWith(id)) return
+    if (!this.#receipts.has(id) && this.#receipts.size >= MAIL_PEERS_MAX)
+      this.#setReceipts(this.#receipts.keys().next().value as PeerId, [], changes)
+    this.#setReceipts(id, [...others, receipt].slice(-MAIL_UNSENT_RECEIPTS_MAX), changes)
   }
 
   /** Requeues receipts that could not be sent, unless newer ones have replaced them. */

@@ -1,6 +1,14 @@
 // Decides which endpoints receive which media streams. There is one call for each pair of endpoints that share a stream.
 
-import { type Endpoint, type FeatureHost, type RoomAccess, type To, watchNetwork } from '../core/index.ts'
+import {
+  addressOf,
+  belongsTo,
+  type Endpoint,
+  type FeatureHost,
+  type RoomAccess,
+  type To,
+  watchNetwork,
+} from '../core/index.ts'
 import { Call } from './call.ts'
 
 interface SharedStream {
@@ -86,7 +94,7 @@ export class Calls {
   }
 }
 
-function isTo({ id, connectionId }: Endpoint, to: To): boolean {
-  if (typeof to === 'string') return id === to
-  return 'connectionId' in to ? connectionId === to.connectionId : id === to.id
+function isTo(endpoint: Endpoint, to: To): boolean {
+  const { connectionId = endpoint.connectionId } = addressOf(to)
+  return connectionId === endpoint.connectionId && belongsTo(endpoint, to)
 }

@@ -123,7 +123,7 @@ export class PrivateChannels {
   }
 
   #addressOf(to: To): PrivateAddress {
-    const text = typeof to === 'string' ? to.trim() : to.id
+    const text = typeof to === 'string' ? to.trim() : (to as Partial<Contact>).id
     if (typeof text !== 'string') throw new TypeError('`to` must be an address, a peer or its id')
     const parsed = isPeerId(text)
       ? this.#context.book.contacts.get(text)

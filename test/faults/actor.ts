@@ -20,6 +20,8 @@ export interface ActorOptions {
   readonly identity?: string | false
   /** The name of the actor's device. Actors on the same device share its storage. Defaults to the actor's name. */
   readonly device?: string
+  /** If true, the identity is a logged-in user's, and each device derives it from a secret. This needs a closed edge. */
+  readonly hasLogin?: boolean
   readonly clockOffsetMs?: number
 }
 
@@ -120,7 +122,7 @@ export class Actor {
 
   async #startClient(runtime: Runtime, name: ClientName): Promise<void> {
     const { history, seed, tokenSecret } = this.#surroundings
-    const { transport, activities, callsPerSecond = 3 } = this.options
+    const { transport, activities, callsPerSecond = 3, hasLogin = false } = this.options
     const identity = this.identity && { name: this.identity, directory: this.directory }
     const device = identity ? this.device : name
     record(history, { type: 'started', client: name, identity: this.identity ?? name, device })
@@ -130,6 +132,7 @@ export class Actor {
       seed,
       activities,
       callsPerSecond,
+      hasLogin,
       edges: this.edges,
       transport,
       identity,

@@ -46,6 +46,43 @@ function* lostMail(timeline: Timeline) {
   }
 }
 
+/** The sender's other devices must get a copy of mail to a user, unless the sender ended before it could store that copy. */
+function* lostCopy(timeline: Timeline) {
+  const deviceOf = (client: ClientName) => timeline.clients.get(client)?.device
+  const copies = new Set(
+    timeline.all('copy').map(({ client, key, to }) => `${deviceOf(client)} ${key} ${to}`),
+  )
+  for (const call of timeline.successes('mail')) {
+    if (!call.isToUser || timeline.endMsOf(call.client) < call.outcome.atMs + SLACK_MS) continue
+    const sender = timeline.clients.get(call.client)!
+    const own = [...timeline.clients.values()].filter(({ identity }) => identity === sender.identity)
+    for (const device of new Set(own.map(({ device }) => device)))
+      if (device !== sender.device && !copies.has(`${device} ${call.key} ${call.to}`))
+        yield `the copy of ${timeline.describe(call)} never reached the device ${device}`
+  }
+}
+
+const receiptsByMessage = (timeline: Timeline) =>
+  Map.groupBy(timeline.all('receipt'), ({ client, id }) => `${client} ${id}`)
+
+/** A sender that is still running must learn that its mail to a user was read, unless a link delivered it to a client that then ended. */
+function* lostReceipt(timeline: Timeline) {
+  const receipts = receiptsByMessage(timeline)
+  for (const call of timeline.successes('mail')) {
+    if (!call.isToUser || call.outcome.via !== 'mailbox' || timeline.endOf(call.client) !== undefined)
+      continue
+    if (!receipts.get(`${call.client} ${call.outcome.id}`)?.some(({ state }) => state === 'read'))
+      yield `${timeline.describe(call)} got no 'read' receipt`
+  }
+}
+
+function* receiptOrder(timeline: Timeline) {
+  for (const [message, receipts] of receiptsByMessage(timeline)) {
+    const states = receipts.map(({ state }) => state).join()
+    if (!/^(delivered(,read)?|failed)$/.test(states)) yield `${message} got the receipts ${states}`
+  }
+}
+
 function* corruptMessage(timeline: Timeline) {
   for (const delivery of timeline.all('received')) {
     const { client, key, kind, isIntact } = delivery
@@ -333,12 +370,15 @@ function* nameWentBack(timeline: Timeline) {
 const DELIVERY_RULES = {
   'lost-message': lostMessage,
   'lost-mail': lostMail,
+  'lost-copy': lostCopy,
+  'lost-receipt': lostReceipt,
   'lost-broadcast': lostBroadcast,
   'lost-topic-message': lostTopicMessage,
 }
 
 const SAFETY_RULES = {
   'corrupt-message': corruptMessage,
+  'receipt-order': receiptOrder,
   'duplicate-message': duplicateMessage,
   'broadcast-in-vacuum': broadcastInVacuum,
   'reordered-message': reorderedMessage,

@@ -101,7 +101,7 @@ export class Cluster implements AsyncDisposable {
       tokenSecret,
     })
     this.actors.push(actor)
-    await this.#copyIdentity(actor)
+    if (!options.hasLogin) await this.#copyIdentity(actor)
     const [client] = await actor.start()
     if (actor.identity !== undefined) this.#ids[actor.identity] = await actor.command(client!, 'id')
     return actor

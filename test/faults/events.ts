@@ -28,11 +28,15 @@ export type CallKind =
 export interface CallDetails {
   /** The recipient. This is a client name, or an identity in the case of mail and DHT names. */
   readonly to?: string
+  /** True for mail that is addressed by user id, and copied to the sender's other devices. */
+  readonly isToUser?: boolean
   /** The members of the room at the time of a broadcast, by connection id. */
   readonly members?: readonly string[]
 }
 
 export interface CallResult {
+  /** The id of a message, to which its receipts refer. */
+  readonly id?: string
   readonly via?: string
   readonly reply?: unknown
   /** The sequence number of a DHT name, as a string because JSON has no bigint. */
@@ -65,6 +69,9 @@ export type ClientEvent =
       readonly via: string | undefined
       readonly isIntact: boolean
     }
+  /** The client got a copy of mail that another tab or device of its user has sent to the user `to`. */
+  | { readonly type: 'copy'; readonly key: Key; readonly to: string | undefined }
+  | { readonly type: 'receipt'; readonly id: string; readonly state: string }
   /** The event `present` means that the peer was already in `room.peers` when `join()` resolved. */
   | ({
       readonly type: 'peer'

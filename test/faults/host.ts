@@ -1,7 +1,7 @@
 // The code shared by client processes and pages. Both hold clients and execute the cluster's commands.
 
-import type { Waypost } from '../../client/index.ts'
-import { createToken } from '../../client/token.ts'
+import type { ConnectOptions, Waypost } from '../../client/index.ts'
+import { createIdentitySecret, createToken } from '../../client/token.ts'
 import { type DirectLinkState, directLinks } from './direct-links.ts'
 import type { ClientName, Event } from './events.ts'
 import { Workload, type WorkloadOptions } from './workload.ts'
@@ -37,7 +37,7 @@ const LAG_CHECK_MS = 250
 
 const realNow = Date.now
 
-type Connect = (options: ClientOptions, token: { token?: () => Promise<string> }) => Promise<Waypost>
+type Connect = (options: ClientOptions, login: Pick<ConnectOptions, 'token' | 'identity'>) => Promise<Waypost>
 
 export class Host {
   readonly #connect: Connect
@@ -62,12 +62,17 @@ export class Host {
   }
 
   async start(options: ClientOptions): Promise<void> {
-    const { name, tokenSecret } = options
+    const { name, tokenSecret, identity, hasLogin } = options
+    const userId = identity?.name ?? name
     const token = async () => {
       if (this.#conditions.isTokenServerDown) throw new Error('the token server answered with status 502')
-      return createToken(tokenSecret!, { userId: name, expiresAt: new Date(realNow() + TOKEN_LIFETIME_MS) })
+      return createToken(tokenSecret!, { userId, expiresAt: new Date(realNow() + TOKEN_LIFETIME_MS) })
     }
-    const waypost = await this.#connect(options, tokenSecret === undefined ? {} : { token })
+    const secret = () => createIdentitySecret(`${tokenSecret} for identities`, { userId })
+    const waypost = await this.#connect(options, {
+      ...(tokenSecret !== undefined && { token }),
+      ...(identity && { identity: hasLogin ? { name: identity.name, secret } : identity.name }),
+    })
     this.#clients.set(
       name,
       new Workload(waypost, options, (event) => this.#record({ client: name, ...event })),

@@ -54,8 +54,8 @@ Object.assign(net, {
 syncBuiltinESMExports()
 
 const host = new Host(
-  ({ edges, transport, identity }, token) => {
-    const options = { ...token, ...(identity && { identity: identity.name, directory: identity.directory }) }
+  ({ edges, transport, identity }, login) => {
+    const options = { ...login, ...(identity && { directory: identity.directory }) }
     if (transport === 'relay') return connectByRelay(edges, options)
     return connectInNode(edges, { ...options, tcp: transport === 'tcp', webrtc: transport === 'webrtc' })
   },

@@ -26,6 +26,6 @@ RTCPeerConnection.prototype.createDataChannel = function (...args) {
 }
 
 export const host = new Host(
-  ({ edges, identity }, token) => connect(edges, { ...token, ...(identity && { identity: identity.name }) }),
+  ({ edges }, login) => connect(edges, login),
   (event) => recordEvent(event, realNow()),
 )

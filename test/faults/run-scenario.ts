@@ -127,6 +127,8 @@ function countsOf(events: readonly Recorded[]): Record<string, number> {
     resolved: count(({ type }) => type === 'resolved'),
     rejected: count(({ type }) => type === 'rejected'),
     deliveries: count(({ type }) => type === 'received'),
+    copies: count(({ type }) => type === 'copy'),
+    receipts: count(({ type }) => type === 'receipt'),
     direct: count((event) => event.type === 'received' && event.via === 'direct'),
     missed: count(
       (event) => event.type === 'topic-missed' || (event.type === 'peer' && event.event === 'missed'),

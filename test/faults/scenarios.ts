@@ -65,6 +65,18 @@ function directLinkFaults(transport: 'tcp' | 'webrtc'): Scenario {
   }
 }
 
+/** Two logged-in users with two devices each, on a closed edge. They mail each other by user id, and edit one document. */
+const USERS = {
+  vars: { TOKEN_SECRET, ACCESS_LEASE_MS: 16_000 },
+  actors: ['ada', 'bob'].flatMap((identity): ActorOptions[] => {
+    const user = { identity, hasLogin: true, callsPerSecond: 1.5 }
+    return [
+      { ...user, name: `${identity}-laptop`, transport: 'tcp', activities: ['unicast', 'mail', 'edit'] },
+      { ...user, name: `${identity}-phone`, transport: 'relay', activities: ['mail', 'edit'] },
+    ]
+  }),
+}
+
 /** The short version for CI: one outage longer than the grace period, overlapping with a few faults of every other kind. */
 export const SHORT_SCENARIO: Scenario = {
   actors: mixed([...MESSAGING, 'edit']).map((actor) => ({ callsPerSecond: 2, ...actor })),
@@ -282,6 +294,36 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
         nemesis.repeat(45, 20, () => briefFault(nemesis, bob, 6)),
       ])
     },
+  },
+
+  /** Each device of two users has a different long fault, and then the edge restarts. */
+  'users-outages': {
+    ...USERS,
+    async inject(nemesis) {
+      const { random } = nemesis
+      const faults = random.shuffled([
+        (actor: Actor) => nemesis.network(actor, random.pick(OUTAGES), 36),
+        (actor: Actor) => nemesis.freeze(actor, 28),
+        (actor: Actor) => nemesis.failTokenServer(actor, 30),
+        (actor: Actor) => nemesis.repeat(35, 10, () => briefFault(nemesis, actor)),
+      ])
+      await forEach(nemesis.actors, (actor, index) => faults[index]!(actor))
+      await nemesis.wait(8)
+      await nemesis.killEdge(random.pick([0, 3, 12]))
+    },
+  },
+
+  /** The devices of two users crash and reload, sometimes while they are offline. */
+  'users-crashes': {
+    ...USERS,
+    inject: (nemesis) =>
+      nemesis.repeat(45, 7, async () => {
+        const { random } = nemesis
+        const actor = random.pick(nemesis.actors)
+        const outage = random.next() < 0.3 && nemesis.network(actor, 'refuse', 6)
+        await (random.next() < 0.35 ? nemesis.reload(actor) : nemesis.crash(actor, random.pick([0, 0, 5])))
+        await outage
+      }),
   },
 
   /**

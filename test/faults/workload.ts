@@ -65,6 +65,8 @@ export interface WorkloadOptions {
   readonly edges: readonly string[]
   readonly activities: readonly Activity[]
   readonly callsPerSecond: number
+  /** True if the client belongs to a logged-in user, whose user id is the name of its identity. */
+  readonly hasLogin: boolean
 }
 
 /** What an application would know about its users. */
@@ -102,6 +104,8 @@ interface Message {
   readonly key: Key
   readonly size: number
   readonly bytes: Uint8Array
+  /** The user that the receiver of mail must see in `from`. */
+  readonly userId?: string | undefined
 }
 
 const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
@@ -136,8 +140,7 @@ export class Workload {
     this.#record = record
     this.#random = new Random(`${options.seed} ${options.name}`)
     if (options.edges.length > 1) this.#watchEdge()
-    if (this.#uses('mail'))
-      waypost.channel<Message>('mail').on('message', (message, { via }) => this.#received(message, via))
+    if (this.#uses('mail')) this.#listenToMail()
   }
 
   id(): string {
@@ -383,10 +386,26 @@ export class Workload {
 
   // ---- the other features
 
+  #listenToMail(): void {
+    const mail = this.#waypost.channel<Message>('mail')
+    mail.on('receipt', ({ id, state }) => this.#record({ type: 'receipt', id, state }))
+    mail.on('message', (message, { from, to, via }) => {
+      if (this.#options.hasLogin && from.userId !== message.userId)
+        console.error(`${message.key} of ${message.userId} was attributed to ${from.userId}`)
+      if (to === undefined) this.#received(message, via)
+      else this.#record({ type: 'copy', key: message.key, to: to.userId })
+    })
+  }
+
   #mail(): Promise<boolean> {
     const to = this.#random.pick(Object.keys(this.#ids).filter((name) => this.#ids[name] !== this.id()))
     const mail = this.#waypost.channel('mail')
-    return this.#call('mail', { to }, (key) => mail.send(this.#message('mail', key), { to: this.#ids[to]! }))
+    const isToUser = this.#options.hasLogin
+    const options = isToUser ? { to: { userId: to }, copyToSelf: true } : { to: this.#ids[to]! }
+    const { userId } = this.#waypost
+    return this.#call('mail', { to, isToUser }, (key) =>
+      mail.send({ ...this.#message('mail', key), userId }, options),
+    )
   }
 
   async #openTopic(): Promise<undefined> {

@@ -49,7 +49,9 @@ it.for(['in the same run', 'after a reload'])(
     const [room] = await Promise.all([ada.waypost.join(name), bob.waypost.join(name)])
     await expect.poll(() => room.peers.length).toBe(1)
     expect((await ada.mail.send('second', { to: bob.id })).via).toBe('relay')
-    expect(ada.receipts).toEqual([{ id, to: bob.id, state: 'read' }])
+    expect(ada.receipts.slice(0, 2)).toEqual(
+      ['delivered', 'read'].map((state) => ({ id, to: bob.id, state })),
+    )
     expect(bob.status()?.outbox).toBe(0)
   },
 )

@@ -122,25 +122,6 @@ function ringDue(): boolean {
   return pending.size > 0
 }
 
-/** Calls `ring` when `leaseClockMs` reaches `atMs`. If that happens during sleep, the alarm fires soon after the device wakes. */
-export function setLeaseAlarm(atMs: number, ring: () => void): Alarm {
-  const arm = () =>
-    setAlarm(nowMs() + atMs - leaseClockMs(), () => {
-      stopWatching()
-      ring()
-    })
-  let alarm = arm()
-  const stopWatching = watchClock(() => {
-    alarm.cancel()
-    alarm = arm()
-  })
-  const cancel = () => {
-    alarm.cancel()
-    stopWatching()
-  }
-  return { atMs, cancel }
-}
-
 /** How often the clocks are compared. This is also the maximum delay before a wake-up is detected. */
 const CLOCK_CHECK_MS = 2_000
 /** If two clock checks are at least this far apart, the page or process was suspended. A busy event loop can cause shorter gaps. */

@@ -6,7 +6,7 @@ import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { MemberAccess } from '../../../protocol/core/room/client/roster.ts'
 import type { FailureReason } from '../../../protocol/core/webrtc/negotiation/machine.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
-import type { ByteStream, Contact, HandleState, IdentitySecret, Via } from '../api.ts'
+import type { ByteStream, Contact, HandleState, IdentitySecret, To, Via } from '../api.ts'
 import type { FailureCounts } from './failures.ts'
 
 export type { DeclineReason, FailureReason, PeerId }
@@ -22,6 +22,20 @@ export interface Endpoint {
 
 export function contactOf({ id, access }: Endpoint): Contact {
   return access === undefined ? { id } : { id, userId: access.userId, claims: access.claims }
+}
+
+/** Returns the fields of a recipient, in whichever form the application named it. At least one of `id` and `userId` is set. */
+export function addressOf(to: To): Partial<Endpoint & Contact> {
+  const address = (typeof to === 'string' ? { id: to } : to) as Partial<Endpoint & Contact>
+  if (typeof (address?.id ?? address?.userId) !== 'string')
+    throw new TypeError('`to` must be a peer, its id or { userId }')
+  return address
+}
+
+/** Returns true if the endpoint belongs to the peer in `to`, or to the user if `to` names no peer. */
+export function belongsTo(endpoint: Endpoint, to: To): boolean {
+  const { id, userId } = addressOf(to)
+  return id === undefined ? endpoint.access?.userId === userId : endpoint.id === id
 }
 
 /** How messages travel on a link. Other routes need a message router (see extensions.ts). */

@@ -22,7 +22,7 @@ import type {
   SendOptions,
   To,
 } from '../api.ts'
-import { nowMs, setAlarm } from '../base/clock.ts'
+import { nowMs, setAlarm, wallClockMs } from '../base/clock.ts'
 import { loadFailed } from '../base/lazy-code.ts'
 import { FAILED, isThenable, Listeners, report } from '../base/listeners.ts'
 import { checkChoice, checkOptions } from '../base/options.ts'
@@ -121,8 +121,12 @@ class Requests {
 const NAME_LENGTH_MAX = 128
 /** Channels whose names have this prefix are reserved for the client itself. */
 const RESERVED = 'waypost/'
-/** Message ids are random, so that several endpoints of one sender need no coordination. */
+/**
+ * A message id has ten random bytes, so that several endpoints of one sender need no coordination, and ends with the time of sending in
+ * milliseconds. That way `sentAt` takes no extra space, and is the same on every path.
+ */
 const MESSAGE_ID_BYTES = 16
+const SENT_AT_OFFSET = 10
 /**
  * Maximum number of bytes that are buffered for channels without a listener, per peer and in total. Further messages are rejected.
  * The limit for one peer is smaller, so that a single peer cannot fill the whole buffer.
@@ -284,10 +288,11 @@ export class Channels<From extends Contact> {
   ): Promise<Receipt> {
     checkSendOptions('send', options, this.#owner.extraSendOptions)
     this.#owner.checkRight(options.to)
-    const id = newMessageId(!(options.to as Partial<Endpoint> | undefined)?.connectionId)
+    const counted = Number(options.reliable !== false && !isReservedChannel(channel))
+    const isForAllEndpoints = !(options.to as Partial<Endpoint> | undefined)?.connectionId
+    const id = newMessageId(Number(isForAllEndpoints) + (this.#owner.wantsReceipts ? 2 * counted : 0))
     const bytes = encodeCbor([this.#owner.room, channel, id, message], 'message')
     checkSize('send', bytes, options)
-    const counted = Number(options.reliable !== false && !isReservedChannel(channel))
     this.unsent += counted
     const via = await this.#owner.send(bytes, options, id, channel).finally(() => {
       this.unsent -= counted
@@ -305,7 +310,7 @@ export class Channels<From extends Contact> {
     if (options.to === undefined) throw new TypeError('request: `to` is missing; name a peer')
     const endpoint = this.#owner.endpointOf(options.to)
     const number = ++this.#lastRequest
-    const bytes = encodeCbor([this.#owner.room, channel, newMessageId(false), message, number], 'message')
+    const bytes = encodeCbor([this.#owner.room, channel, newMessageId(0), message, number], 'message')
     checkSize('request', bytes, options)
     const sending = this.#owner.send(bytes, {
       ...options,
@@ -454,12 +459,15 @@ class NamedChannel<From> {
   }
 
   #deliver(message: ChannelMessage<From>, value: unknown): void {
-    const { from, via, values, handling } = message
+    const { from, to, via, values, handling } = message
+    const id = values[1] as Uint8Array
     handling.accept()
     const results = this.listeners.emit('message', value, {
       from,
       via,
-      id: toBase64url(values[1] as Uint8Array),
+      to,
+      id: toBase64url(id),
+      sentAt: new Date(id.slice(SENT_AT_OFFSET).reduce((ms, byte) => ms * 256 + byte)),
     })
     const isRequest = values.length >= 4
     if (!isRequest && !results.some(isThenable)) return handling.finish()
@@ -495,10 +503,14 @@ function checkSize(what: string, { length }: Uint8Array, { reliable }: SendOptio
     throw new WaypostError('too-large', `${what}: the message has ${length} bytes; ${max} are allowed`)
 }
 
-/** The lowest bit of the first byte tells the receiving endpoint whether to forward the message to the peer's other endpoints. */
-function newMessageId(isForAllEndpoints: boolean): Uint8Array {
+/**
+ * The flags are the two lowest bits of the first byte. 1 asks the receiving endpoint to forward the message to the peer's other endpoints,
+ * and 2 asks it for receipts.
+ */
+function newMessageId(flags: number): Uint8Array {
   const id = crypto.getRandomValues(new Uint8Array(MESSAGE_ID_BYTES))
-  id[0] = ((id[0] as number) << 1) | Number(isForAllEndpoints)
+  id[0] = ((id[0] as number) << 2) | flags
+  for (let at = MESSAGE_ID_BYTES, ms = wallClockMs(); at > SENT_AT_OFFSET; ms /= 256) id[--at] = ms
   return id
 }
 

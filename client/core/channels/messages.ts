@@ -5,7 +5,7 @@ import { unlessMalformed } from '../../../protocol/core/base/codec.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { isPosition, type Position } from '../../../protocol/core/room/delivery/messages.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
-import type { SendOptions, To, Via } from '../api.ts'
+import type { Contact, SendOptions, To, Via } from '../api.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { Handling } from '../link/peer-link.ts'
 import type { PeerStream } from '../streams/stream.ts'
@@ -21,6 +21,8 @@ export interface ChannelOwner {
   readonly room: string
   /** The options that `send()` accepts in addition to `SendOptions`. */
   readonly extraSendOptions?: readonly string[]
+  /** True if reliable messages ask their receiver for receipts. */
+  readonly wantsReceipts?: boolean
   /** Once this is true, messages are neither delivered nor acknowledged, so a transport that stores them still has them after a restart. */
   readonly isClosed?: boolean
   /** Sends to one peer, or to everyone in the room if `to` is missing. Resolves with the route that the message took. */
@@ -58,6 +60,8 @@ export interface ReceivedMessage {
 
 export interface ChannelMessage<From> extends ReceivedMessage {
   readonly from: From
+  /** Set on a copy of a message that our own identity has sent to this recipient. */
+  readonly to?: Contact | undefined
 }
 
 /** Returns undefined if the bytes are not a valid message. */

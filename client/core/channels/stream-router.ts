@@ -6,7 +6,7 @@ import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { lacks } from '../../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Contact } from '../api.ts'
-import { contactOf, type Endpoint, type WaypostStream } from '../base/types.ts'
+import type { Endpoint, WaypostStream } from '../base/types.ts'
 import type { ClientFeatures } from '../extensions.ts'
 import type { Links } from '../link/links.ts'
 import type { PeerLink } from '../link/peer-link.ts'
@@ -66,7 +66,7 @@ export class Streams {
     else if (view !== undefined) view.receiveStream(from, incoming)
     else if (incoming.room !== '' || !from.isVisible) stream.refuse('not-a-member')
     else if (lacks(from, DENIED.mail)) stream.refuse('not-allowed')
-    else channels.receiveStream(incoming, contactOf(from))
+    else channels.receiveStream(incoming, { id: from.id, userId: from.access?.userId })
   }
 
   open(label: string, link: PeerLink): PeerStream {

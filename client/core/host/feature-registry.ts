@@ -12,13 +12,13 @@ import type { Via } from '../api.ts'
 import type { Endpoint, FeatureStatus, PeerId } from '../base/types.ts'
 import { reject } from '../channels/messages.ts'
 import { Streams } from '../channels/stream-router.ts'
-import { clientOf, type WaypostClient } from '../client.ts'
+import { clientOf, isForClientChannel, type WaypostClient } from '../client.ts'
 import { EdgeClock } from '../edge/edge-clock.ts'
 import type { ClientFeatures, Extensions, RouterPort } from '../extensions.ts'
 import type { Identity } from '../identity/identity.ts'
 import { storageBelow } from '../identity/storage.ts'
 import type { Handling, PeerLink } from '../link/peer-link.ts'
-import { isStoredAsBlocked } from '../room/blocked-peers.ts'
+import { BLOCKED } from '../room/blocked-peers.ts'
 import { edgeAccess, edgeDirectory } from './edge-directory.ts'
 import type { FeatureHost, RoomControl } from './feature-host.ts'
 import { linkControl } from './link-control.ts'
@@ -267,9 +267,17 @@ class FeatureRegistry implements ClientFeatures {
 
 function routerPort(client: WaypostClient): RouterPort {
   return {
-    deliver: (id, data, via, handling) => client.receiveRouted({ id, connectionId: id }, data, via, handling),
+    deliver: (parties, data, via, handling) => {
+      const id = parties.from.id as PeerId
+      const message = client.decode({ id, connectionId: id }, data, via, handling)
+      if (message === undefined) return
+      if (isForClientChannel(message)) client.channels.receive({ ...message, ...parties })
+      else reject(client, message, 'invalid')
+    },
+    endpointOf: (to, what) => client.linkTo(to, what),
+    sendByLink: (to, data, options) => client.send(data, { ...options, to }),
     emitReceipt: (receipt, channel) => client.channels.emitReceipt(receipt, channel),
-    isBlocked: (peer) => isStoredAsBlocked(client, peer),
+    isBlocked: async (peer) => (await client.parts.storage.get(BLOCKED + peer).catch(() => {})) !== undefined,
   }
 }
 

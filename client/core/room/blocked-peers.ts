@@ -7,7 +7,7 @@ import type { Links } from '../link/links.ts'
 import type { RoomView } from './room-view.ts'
 
 /** Each storage key consists of this prefix and the id of a blocked peer. */
-const BLOCKED = 'blocked/'
+export const BLOCKED = 'blocked/'
 
 interface BlockingClient {
   readonly parts: ClientParts
@@ -33,12 +33,4 @@ function setBlocked({ links, views }: BlockingClient, peer: string, isBlocked: b
   else links.blocked.delete(peer)
   for (const link of links.all.values()) if (link.id === peer) link.closeDirect()
   for (const view of views.values()) view.refilter()
-}
-
-/** Checks whether a peer is blocked according to the storage, which all tabs of the identity share. Returns false if the read fails. */
-export async function isStoredAsBlocked(
-  { parts }: Pick<BlockingClient, 'parts'>,
-  peer: string,
-): Promise<boolean> {
-  return (await parts.storage.get(BLOCKED + peer).catch(() => undefined)) !== undefined
 }

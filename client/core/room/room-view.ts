@@ -22,7 +22,7 @@ import { loadPersistently } from '../base/lazy-code.ts'
 import { Listeners } from '../base/listeners.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
 import { checkOptions } from '../base/options.ts'
-import { contactOf, type Endpoint } from '../base/types.ts'
+import { addressOf, belongsTo, contactOf, type Endpoint } from '../base/types.ts'
 import { Channels, isReservedChannel } from '../channels/channels.ts'
 import {
   type ChannelOwner,
@@ -515,7 +515,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
     if (to === undefined) return this.delivery.sendAll(bytes, limits)
     const method = options.isUnordered ? 'sendUnordered' : 'sendTo'
-    // A peer id can refer to several endpoints. The message goes to all of them, and the first confirmation is enough.
+    // A peer id or a user can refer to several endpoints. The message goes to all of them, and the first confirmation is enough.
     const sending = this.#endpointsOf(to).map(({ connectionId }) =>
       this.delivery[method](connectionId, bytes, limits),
     )
@@ -559,13 +559,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
 
   #endpointsOf(to: To): readonly KnownMember[] {
     if (this.#state === 'closed') throw this.#closedError()
-    const { id, connectionId } = (typeof to === 'string' ? { id: to } : to) as Partial<Endpoint>
+    const { id, userId, connectionId } = addressOf(to)
     const member = this.#members.get(connectionId ?? '')
     if (member !== undefined && this.#isMember(member.endpoint.connectionId)) return [member.endpoint]
-    const found = connectionId === undefined ? this.everyone.filter((endpoint) => endpoint.id === id) : []
+    const found =
+      connectionId === undefined ? this.everyone.filter((endpoint) => belongsTo(endpoint, to)) : []
     if (found.length > 0) return found
-    if (typeof id !== 'string') throw new TypeError('`to` must be a peer or the id of a peer')
-    throw new WaypostError('peer-unreachable', `the peer ${id} is not in the room '${this.room}'`)
+    throw new WaypostError('peer-unreachable', `the peer ${id ?? userId} is not in the room '${this.room}'`)
   }
 
   dropped(reason: DropReason): void {

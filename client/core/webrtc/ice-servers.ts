@@ -13,7 +13,8 @@ import {
   type TurnServer,
 } from '../../../protocol/core/edge/bootstrap.ts'
 import { TURN_AWAITED_MS, TURN_RENEW_AT, TURN_RENEW_SPREAD } from '../../../protocol/core/edge/turn/limits.ts'
-import { type Alarm, leaseClockMs, setLeaseAlarm } from '../base/clock.ts'
+import { type Alarm, leaseClockMs } from '../base/clock.ts'
+import { setLeaseAlarm } from '../base/lease-alarm.ts'
 import { watchNetwork } from '../base/page-events.ts'
 import type { TurnStatus } from '../base/types.ts'
 import { fetchFromEdge } from '../edge/edge-fetch.ts'

@@ -20,7 +20,6 @@ export type MailDrop =
   | 'replayed' // The envelope has already been received.
   | 'prekey-used' // The envelope's one-time prekey is already used, erased or unknown.
   | 'misaddressed' // The introduction is addressed to another peer or to other keys.
-  | 'self' // The envelope was sent by our own identity.
   | 'hour' // The introduction is too old.
   | 'not-a-key' // The sender's new key or a ciphertext is invalid.
   | 'signature' // The sender's signature is invalid.

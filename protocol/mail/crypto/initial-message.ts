@@ -142,7 +142,6 @@ export async function acceptSession(
   nowMs: number,
 ): Promise<AcceptedSession | MailDrop> {
   const from = await peerIdOf(suite.hash, initialMessage.publicKey)
-  if (equalBytes(from, to.recipient)) return 'self'
   // An introduction with a timestamp in the future is accepted. The sender's clock is probably just wrong, and the sender has already
   // been told that the message was stored.
   if (initialMessage.hour * HOUR_MS < nowMs - MAIL_REPEAT_MS - MAIL_LATE_MS - MAIL_CLOCK_SKEW_MS)

@@ -123,7 +123,6 @@ function begin(
 ): Promise<Session> {
   if (bundle === undefined) throw new TypeError('a first message needs a bundle')
   if (!equalBytes(bundle.owner, peer)) throw new TypeError('the prekey bundle belongs to another peer')
-  if (equalBytes(me.identity.id, peer)) throw new TypeError('cannot encrypt mail to our own identity')
   if (bundle.endHour * HOUR_MS <= nowMs) throw new TypeError('the prekey bundle has expired')
   return initiateSession(suite, me, bundle, createdAtMs, nowMs)
 }

@@ -2,7 +2,8 @@
 // time looks the same as setting the date forward.
 
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { leaseClockMs, nowMs, setAlarm, setLeaseAlarm } from '../../../client/core/base/clock.ts'
+import { leaseClockMs, nowMs, setAlarm } from '../../../client/core/base/clock.ts'
+import { setLeaseAlarm } from '../../../client/core/base/lease-alarm.ts'
 import { watchNetwork } from '../../../client/core/base/page-events.ts'
 
 const HOUR_MS = 3_600_000

@@ -133,16 +133,12 @@ describe('an unknown sender', () => {
     })
   })
 
-  it('cannot impersonate the recipient', async () => {
-    const { bob } = await pairOf(suite)
-    const thief = bob.stolen()
-    const bundle = await bob.draws(bob)
-    const to = newSessionRecord(bob.id, NOW)
-    await expect(seal(suite, thief, to, utf8('x'), { nowMs: NOW, bundle })).rejects.toThrow(TypeError)
-    // `seal` refuses to encrypt a message to oneself. The attacker bypasses this check by putting a different id in its own state.
-    const lying = { identity: { ...thief.identity, id: new Uint8Array(32) }, mailbox: thief.mailbox }
-    const { envelope } = await seal(suite, lying, to, utf8('x'), { nowMs: NOW, bundle })
-    expect(await bob.reads(envelope)).toBe('(self)')
+  it("cannot pose as another device of the recipient without the recipient's key", async () => {
+    const { alice, bob } = await pairOf(suite)
+    const lying = { identity: { ...alice.identity, id: bob.id }, mailbox: alice.mailbox }
+    const sealing = { nowMs: NOW, bundle: await bob.draws(bob) }
+    const { envelope } = await seal(suite, lying, newSessionRecord(bob.id, NOW), utf8('x'), sealing)
+    expect(await bob.reads(envelope)).toBe('(misaddressed)')
   })
 
   it('cannot reuse a one-time prekey', async () => {

@@ -1,0 +1,237 @@
+// Tests mail between logged-in users, and that it behaves the same over a link, through a mailbox, in another tab and on another device.
+
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { hostOf } from '../../client/core/index.ts'
+import type { Contact, MailReceipt, MessageInfo, Room, Waypost } from '../../client/index.ts'
+import { UserLookups } from '../../client/mail/user-lookups.ts'
+import type { Users } from '../../client/users/index.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { codeOf, newRoom, openClient } from '../support/clients.ts'
+import { FlakyProxy } from '../support/flaky-proxy.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { reportOf } from '../support/report.ts'
+import { CLOSED, withAccess } from '../support/tokens.ts'
+import { newUser, openUser } from '../support/users.ts'
+
+let edge: LocalEdge
+
+beforeAll(async () => {
+  edge = await LocalEdge.start({ vars: CLOSED })
+}, 90_000)
+afterAll(() => edge?.stop())
+afterEach(() => void vi.restoreAllMocks())
+
+/** Opens a tab on one of the user's devices, and records the events of its channel 'dm'. */
+async function openTab(userId: string, device = 1, url = edge.url) {
+  const waypost = await openUser(url, userId, device, { access: { claims: { role: 'editor' } } })
+  const dm = waypost.channel<string, string>('dm')
+  const received: ({ text: string } & MessageInfo<Contact>)[] = []
+  const receipts: MailReceipt[] = []
+  dm.on('message', (text, info) => void received.push({ text, ...info }))
+  dm.on('receipt', (receipt) => receipts.push(receipt))
+  const texts = () => received.map(({ text }) => text)
+  const states = (id: string) => receipts.filter((one) => one.id === id).map(({ state }) => state)
+  return {
+    waypost,
+    dm,
+    received,
+    receipts,
+    texts,
+    states,
+    user: { userId },
+    contact: { id: waypost.id, userId },
+  }
+}
+
+async function open(userId: string, device = 1, url = edge.url) {
+  const tab = await openTab(userId, device, url)
+  await expect.poll(() => reportOf(tab.waypost).mail?.state).toBe('open')
+  return tab
+}
+
+async function meet(...tabs: { readonly waypost: Waypost }[]) {
+  const name = newRoom()
+  const rooms: Room[] = []
+  for (const { waypost } of tabs) rooms.push(await waypost.join(name))
+  for (const room of rooms) await expect.poll(() => room.peers.length).toBe(tabs.length - 1)
+  return rooms
+}
+
+/** Makes requests to the directory fail until the returned function is called. */
+function breakDirectory(): () => void {
+  const realFetch = fetch
+  const spy = vi
+    .spyOn(globalThis, 'fetch')
+    .mockImplementation(async (url, init) =>
+      String(url).includes('/v1/users') ? new Response('', { status: 503 }) : realFetch(url, init),
+    )
+  return () => spy.mockRestore()
+}
+
+it.for(['relay', 'mailbox'])(
+  'a message via %s has the same details in each tab, and each receipt comes once',
+  async (via) => {
+    const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
+    const second = await openTab(bob.user.userId)
+    if (via === 'relay') await meet(ada, bob, second)
+    const beforeMs = Date.now()
+    const sending = ada.dm.send('Hi', { to: bob.user })
+    const afterMs = Date.now()
+    const { id, ...rest } = await sending
+    expect([rest.via, ada.receipts]).toEqual([via, []])
+    const expected = [{ text: 'Hi', from: ada.contact, id, via, sentAt: expect.any(Date) }]
+    await expect.poll(() => [bob.received, second.received]).toEqual([expected, expected])
+    expect(bob.received[0]!.sentAt.getTime()).toBeGreaterThanOrEqual(beforeMs)
+    expect(bob.received[0]!.sentAt.getTime()).toBeLessThanOrEqual(afterMs)
+    const receipt = { id, to: bob.waypost.id, ...bob.user }
+    await expect
+      .poll(() => ada.receipts)
+      .toEqual(['delivered', 'read'].map((state) => ({ ...receipt, state })))
+  },
+)
+
+it('a message to one tab gets receipts, and so does one whose send() has timed out', async () => {
+  const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
+  const [room] = await meet(ada, bob)
+  const error = await ada.dm.send('late', { to: bob.waypost.id, timeoutMs: 1 }).catch((error) => error)
+  const { id } = await ada.dm.send('to a tab', { to: room!.peers[0]! })
+  await expect
+    .poll(() => [ada.states(error.messageId), ada.states(id)].join())
+    .toBe('delivered,read,delivered,read')
+})
+
+it('all devices of both users see a conversation, and receipts reach the device that sent the message', {
+  tags: ['slow'],
+}, async () => {
+  const [adaId, bobId] = [newUser('ada'), newUser('bob')]
+  const [laptop, bob] = await Promise.all([open(adaId), open(bobId)])
+  const [phone, tablet, tab] = await Promise.all([open(adaId, 2), open(bobId, 2), openTab(adaId)])
+  await tablet.waypost.close()
+  await meet(phone, bob) // Bob's only link leads to the device that does not send.
+  const texts = ['one', 'two', 'three']
+  const sent = await Promise.all(
+    texts.map((text) => laptop.dm.send(text, { to: bob.user, copyToSelf: true })),
+  )
+  await expect.poll(bob.texts).toEqual(texts)
+  const copies = bob.received.map((message) => ({ ...message, to: bob.contact }))
+  await expect.poll(() => [phone.received, tab.received]).toEqual([copies, copies])
+  await expect.poll((await open(bobId, 2)).texts).toEqual(texts)
+  await phone.dm.send('four', { to: bob.waypost.id, copyToSelf: true })
+  await expect
+    .poll(() => laptop.received)
+    .toMatchObject([{ text: 'four', from: laptop.contact, to: bob.contact }])
+  for (const { id } of sent) await expect.poll(() => laptop.states(id)).toEqual(['delivered', 'read'])
+  expect(laptop.receipts.every(({ to }) => to === bob.waypost.id)).toBe(true)
+})
+
+it('a user who has never connected is unknown, and a single device needs no copy', async () => {
+  const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
+  expect(await codeOf(ada.dm.send('Hi', { to: { userId: newUser() } }))).toBe('user-unknown')
+  await ada.dm.send('Hi', { to: bob.user, copyToSelf: true })
+  await expect.poll(() => ada.waypost.status().unsent).toBe(0)
+  expect([ada.received, reportOf(ada.waypost).failures]).toEqual([[], undefined])
+})
+
+it('mail to a known user is queued while the sender is offline, and survives a reload', {
+  tags: ['slow'],
+}, async () => {
+  const proxy = await FlakyProxy.before(edge.port)
+  onTestFinished(() => proxy.close())
+  const [ada, bob] = await Promise.all([open(newUser('ada'), 1, proxy.url), open(newUser('bob'))])
+  await ada.dm.send('online', { to: bob.user })
+  await ada.waypost.close()
+  proxy.refuse()
+  const offline = await openTab(ada.user.userId, 1, proxy.url)
+  expect(await codeOf(offline.dm.send('Hi', { to: { userId: newUser() } }))).toBe('edge-unreachable')
+  const { messageId } = await offline.dm
+    .send('offline', { to: bob.user, timeoutMs: 500 })
+    .catch((error) => error)
+  await offline.waypost.close()
+  proxy.recover()
+  const again = await open(ada.user.userId, 1, proxy.url)
+  await expect.poll(bob.texts).toEqual(['online', 'offline'])
+  await expect
+    .poll(() => again.receipts)
+    .toContainEqual({ id: messageId, to: bob.waypost.id, ...bob.user, state: 'read' })
+})
+
+it('rooms, requests and streams find the connected peers of a user, even without a persistent identity', async () => {
+  const [adaId, bobId] = [newUser('ada'), newUser('bob')]
+  const connect = async (userId: string) => ({ waypost: await openClient(edge.url, withAccess({ userId })) })
+  const tabs = await Promise.all([connect(adaId), connect(bobId), connect(bobId), connect(newUser())])
+  const rooms = await meet(...tabs)
+  const to = { userId: bobId }
+  const heard: string[] = []
+  for (const [index, room] of rooms.entries()) {
+    room
+      .channel('chat')
+      .on('message', (text, { sentAt }) => void heard.push(`${index} ${text} ${sentAt > new Date(0)}`))
+    tabs[index]!.waypost.channel('who').on('message', () => index)
+  }
+  const chat = rooms[0]!.channel('chat')
+  await chat.send('Hi', { to })
+  await expect.poll(() => heard.toSorted()).toEqual(['1 Hi true', '2 Hi true'])
+  const who = tabs[0].waypost.channel('who')
+  expect([1, 2]).toContain(await who.request('?', { to }))
+  await who.open({ to })
+  expect(await codeOf(chat.send('Hi', { to: { userId: 'nobody' } }))).toBe('peer-unreachable')
+  expect(await codeOf(who.request('?', { to: { userId: 'nobody' } }))).toBe('peer-unreachable')
+  await expect(chat.send('Hi', { to: { userId: undefined as never } })).rejects.toThrow(TypeError)
+})
+
+it('the id of a message from a link is stored by the time that its `read` receipt arrives', async () => {
+  const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
+  await meet(ada, bob)
+  const { id, via } = await ada.dm.send('Hi', { to: bob.user })
+  await expect.poll(() => ada.states(id), { interval: 5 }).toContain('read')
+  expect([via, (await hostOf(bob.waypost, 'mail').storage.list('ids/')).length]).toEqual(['relay', 1])
+})
+
+it('a first message gets no 401 from a closed edge', async () => {
+  const spy = vi.spyOn(globalThis, 'fetch')
+  const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
+  await ada.dm.send('Hi', { to: bob.waypost.id })
+  const responses = spy.mock.settledResults.flatMap(({ type, value }) =>
+    type === 'fulfilled' ? [value] : [],
+  )
+  expect(responses.filter(({ url, status }) => status === 401 && url.includes('/mailboxes/'))).toEqual([])
+})
+
+describe('when the directory fails', () => {
+  it('mail from a new sender waits in order, also across a reload, while other mail passes', {
+    tags: ['slow'],
+  }, async () => {
+    const [ada, bob, cyd] = await Promise.all([
+      open(newUser('ada')),
+      open(newUser('bob')),
+      open(newUser('cyd')),
+    ])
+    await cyd.dm.send('known', { to: bob.user })
+    await expect.poll(bob.texts).toEqual(['known'])
+    const repair = breakDirectory()
+    for (const text of ['one', 'two']) await ada.dm.send(text, { to: bob.waypost.id })
+    await cyd.dm.send('passes', { to: bob.user })
+    await expect.poll(bob.texts).toEqual(['known', 'passes'])
+    await bob.waypost.close()
+    const again = await open(bob.user.userId)
+    repair()
+    await expect
+      .poll(() => again.received)
+      .toMatchObject(['one', 'two'].map((text) => ({ text, from: ada.contact })))
+  })
+
+  it('the lookup waits while the edge is unreachable, and otherwise gives up after about a minute', async () => {
+    vi.useFakeTimers()
+    onTestFinished(() => void vi.useRealTimers())
+    const host = { signal: new AbortController().signal, reportFailure: () => () => undefined }
+    const users = { userIdOf: () => Promise.reject(new Error('status 503')) } as unknown as Users
+    let isOffline = true
+    const done = vi.fn()
+    void new UserLookups(host as never, users, () => isOffline).userOf('ada' as PeerId).then(done)
+    await vi.advanceTimersByTimeAsync(3_600_000)
+    expect(done).not.toHaveBeenCalled()
+    isOffline = false
+    await vi.advanceTimersByTimeAsync(70_000)
+    expect(done).toHaveBeenCalledWith(undefined)
+  })
+})
