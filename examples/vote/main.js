@@ -5,8 +5,16 @@ import { openAgreement, verifyDecision } from 'waypost/agreement'
 const $ = (selector) => document.querySelector(selector)
 const make = (tag, properties) => Object.assign(document.createElement(tag), properties)
 
-// Each tab is a voter of its own, and stays the same voter after a reload.
-sessionStorage.voter ??= crypto.randomUUID()
+// Each tab is a voter of its own, and holds a lock on that voter's name. A new tab takes the first free name, so it replaces a closed one.
+const take = (name) =>
+  new Promise((resolve) =>
+    navigator.locks.request(name, { ifAvailable: true }, (lock) => {
+      resolve(lock !== null)
+      return lock && new Promise(() => {})
+    }),
+  )
+sessionStorage.voter ??= 'voter-1'
+for (let next = 1; !(await take(sessionStorage.voter)); next++) sessionStorage.voter = `voter-${next}`
 const waypost = await connect('/edge', { identity: sessionStorage.voter })
 const nameOf = (id) => `Voter ${id.slice(5, 9)}${id === waypost.id ? ' (you)' : ''}`
 
@@ -16,7 +24,7 @@ const room = await waypost.join(name || `vote-${crypto.randomUUID()}`)
 const present = () => [...new Set([waypost.id, ...room.peers.map((peer) => peer.id)])].sort()
 const agreement = await openAgreement(room, { approve, ...(id && { id }) })
 location.hash = `${room.name}/${agreement.id}`
-$('#invitation').href = location.href
+for (const link of document.querySelectorAll('.invitation')) link.href = location.href
 
 function approve({ key, value, proposer, signal }) {
   if (key === 'members') return present().every((peer) => value.includes(peer))
@@ -38,7 +46,10 @@ async function nominate(peer) {
   const outcome = agreement.propose('owner', peer, { timeoutMs: 120_000 })
   $('#status').textContent = await outcome.then(
     () => '',
-    (error) => error.message,
+    ({ code, tally, message }) => {
+      if (code === 'rejected') return `Rejected, with ${tally.yes.length} for and ${tally.no.length} against.`
+      return code === 'timeout' ? `Still waiting for ${tally.missing.map(nameOf).join(', ')}.` : message
+    },
   )
 }
 
@@ -56,15 +67,21 @@ async function listMembers() {
 
 async function show() {
   listMembers()
-  const { members } = agreement
+  const { members, missing, error } = agreement
   const decision = agreement.get('owner')
-  const owner = decision ? `${nameOf(decision.value)} is the owner` : 'No owner yet'
-  $('#owner').textContent = agreement.error ? `${owner}. Too few voters are here` : owner
+  $('#owner').textContent = decision ? `${nameOf(decision.value)} is the owner` : 'No owner yet'
+  const needed = Math.floor((2 * members.length) / 3) + 1
+  $('#halted').hidden = !error
+  $('#reason').textContent =
+    error?.code === 'too-few-peers'
+      ? `Voting is paused. It takes ${needed} of the ${members.length} voters, and we are waiting for ${missing.map(nameOf).join(', ')}.`
+      : error?.message
+  $('#watching').hidden = members.includes(waypost.id)
   const rows = members.map((peer) => {
     const row = make('li')
-    const disabled = !members.includes(waypost.id) || peer === decision?.value
+    const disabled = Boolean(error) || !members.includes(waypost.id) || peer === decision?.value
     row.append(
-      make('span', { textContent: `${nameOf(peer)}${present().includes(peer) ? '' : ', away'}` }),
+      make('span', { textContent: `${nameOf(peer)}${missing.includes(peer) ? ', away' : ''}` }),
       make('button', {
         textContent: 'Nominate',
         ariaLabel: `Nominate ${nameOf(peer)}`,

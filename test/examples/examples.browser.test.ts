@@ -179,3 +179,25 @@ it('the vote example lets two tabs elect an owner, and keeps the result after a 
   await one.reload()
   await shows(one, '#owner', /Voter \w+ is the owner/)
 })
+
+it('the vote example reports a rejection, explains a halt, and lets a new tab replace a closed one', {
+  tags: ['slow'],
+  timeout: 120_000,
+}, async () => {
+  const one = await open('vote/')
+  await shows(one, '#owner', 'No owner yet')
+  const openTab = async () => {
+    const tab = await one.context().newPage()
+    await tab.goto(one.url())
+    await tab.locator('#people li', { hasText: '(you)' }).waitFor()
+    return tab
+  }
+  const [two, three] = [await openTab(), await openTab()]
+  await three.close()
+  await shows(one, '#reason', /It takes 3 of the 3 voters, and we are waiting for Voter \w+\./)
+  const replacement = await openTab()
+  await one.getByRole('button', { name: /Nominate .*\(you\)/ }).click()
+  await two.getByRole('button', { name: 'Yes' }).click()
+  await replacement.getByRole('button', { name: 'No', exact: true }).click()
+  await shows(one, '#status', /Rejected, with \d for and 1 against/)
+})
