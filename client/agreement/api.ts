@@ -3,6 +3,9 @@
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { CallOptions, Handle, HandleEvents, PeerId } from '../core/index.ts'
 
+/** Members are given by peer id or, on a closed edge, by the id of a user who has connected before. */
+export type MemberList = readonly (PeerId | { readonly userId: string })[]
+
 export interface AgreementOptions<Value = unknown> extends CallOptions {
   /**
    * The id of the agreement to expect, which usually comes from an invitation. If it is set, any other agreement is refused and
@@ -13,7 +16,7 @@ export interface AgreementOptions<Value = unknown> extends CallOptions {
    * The initial members. An agreement that was founded with different members is refused. By default, the
    * founder is the only initial member.
    */
-  readonly members?: readonly PeerId[]
+  readonly members?: MemberList
   /**
    * Decides whether we vote for another member's proposal, for example by asking the user. By default we
    * approve everything except changes to a network's `supernodes`. Any answer other than `true` is a final no.
@@ -52,7 +55,7 @@ export interface Agreement<Value = unknown> extends Handle<AgreementEvents<Value
    */
   propose(key: string, value: Value, options?: CallOptions): Promise<Decision<Value>>
   /** Proposes a complete new list of up to 500 members. The current members vote on it. */
-  updateMembers(members: readonly PeerId[], options?: CallOptions): Promise<Decision<readonly PeerId[]>>
+  updateMembers(members: MemberList, options?: CallOptions): Promise<Decision<readonly PeerId[]>>
   /** Returns the newest decision for a key. */
   get(key: string): Decision<Value> | undefined
 }

@@ -18,14 +18,16 @@ import {
   within,
 } from '../core/index.ts'
 import type { Agreement, AgreementOptions, VerifiedDecision } from './api.ts'
+import { checkMembers } from './members.ts'
 import { OpenAgreement, type Scope } from './open-agreement.ts'
-import { checkMembers, isPeerList, proposalOf, timeoutError } from './proposals.ts'
+import { isPeerList, proposalOf, timeoutError } from './proposals.ts'
 
 export type {
   Agreement,
   AgreementEvents,
   AgreementOptions,
   Decision,
+  MemberList,
   OpenProposal,
   Proposal,
   VerifiedDecision,
@@ -125,6 +127,7 @@ async function tagOf({ suite, network }: FeatureHost, room: string, password: st
 function roomScope(room: AnyRoom, closed: (error?: WaypostError) => void): Omit<Scope, 'tag'> {
   const access = accessOf(room, 'openAgreement')
   return {
+    waypost: access.waypost,
     name: room.name,
     endpoints: () => access.members,
     requireSend: access.requireSend,
@@ -141,6 +144,7 @@ function networkScope(waypost: Waypost, host: FeatureHost): Omit<Scope, 'tag'> {
   // Joining needs no timeout of its own, because `openAgreement` has one.
   const room = host.rooms.join(NETWORK_ROOM, Number.POSITIVE_INFINITY)
   return {
+    waypost,
     name: NETWORK_ROOM,
     endpoints: () => room.members,
     enforce({ key, value }) {

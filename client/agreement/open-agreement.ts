@@ -9,7 +9,7 @@ import {
   idBytes,
   type Welcome,
 } from '../../protocol/agreement/crypto/wire.ts'
-import { type Ledger, ORIGINAL_DEVICE } from '../../protocol/agreement/ledger.ts'
+import type { Ledger } from '../../protocol/agreement/ledger.ts'
 import { AGREEMENT_PING_MS } from '../../protocol/agreement/limits.ts'
 import { agreementObjectName, NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
 import { EDGE, type Vertex } from '../../protocol/agreement/types.ts'
@@ -27,13 +27,16 @@ import {
   type FeatureHost,
   type FeatureSocket,
   Listeners,
+  type Waypost,
 } from '../core/index.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, Decision } from './api.ts'
 import { Member, type Report } from './member.ts'
-import { type Content, checkMembers, checkProposal, decisionOf, namesOf, Proposals } from './proposals.ts'
+import { checkMembers, idsOf, isThisDevice, listOf } from './members.ts'
+import { type Content, checkProposal, decisionOf, namesOf, Proposals } from './proposals.ts'
 
 /** The room in which the members meet. */
 export interface Scope {
+  readonly waypost: Waypost
   readonly name: string
   /** A tag derived from the room's password. Empty if the room has no password. */
   readonly tag: string
@@ -173,8 +176,12 @@ export class OpenAgreement {
     const room = await roomHash(suite.hash, agreementObjectName(network, this.#scope.name, this.#scope.tag))
     const expected = this.#parts?.member.machine.ledger.founding.id ?? this.#options.id
     if (welcome.founding.length === 0 && expected === undefined) {
-      const members = checkMembers('openAgreement', this.#options.members ?? [self.id])
-      const [value, devices] = [[welcome.edge, ...members], this.#devicesOf(members)]
+      const list = await listOf(
+        this.#scope.waypost,
+        this.#options.members ?? [self.id],
+        this.#scope.endpoints(),
+      )
+      const [value, devices] = [[welcome.edge, ...list.value], list.devices]
       const draft = { agreement: room, timeMs: Date.now(), seen: 0, key: 'founding', value, devices }
       const vertex = await signVertex(suite.hash, self.key, draft)
       return this.edge.send(encodeMessage({ kind: 'proposal', vertex }))
@@ -184,7 +191,7 @@ export class OpenAgreement {
     const isExpected =
       founding?.key === 'founding' &&
       founding.id === (expected ?? founding.id) &&
-      this.#hasFirstMembers(founding)
+      (await this.#hasFirstMembers(founding))
     if (
       isExpected &&
       isOfNetwork === (this.#scope.name === NETWORK_ROOM) &&
@@ -209,22 +216,12 @@ export class OpenAgreement {
    * Checks that the agreement was founded with the expected members. If a stranger had founded the agreement as its only member, that
    * stranger could still forge proofs after adding the expected members.
    */
-  #hasFirstMembers({ value }: Vertex): boolean {
-    const { members } = this.#options
-    return (
-      members === undefined ||
-      `${checkMembers('openAgreement', members)}` === `${(value as string[]).slice(1)}`
-    )
-  }
-
-  /** Chooses the device that votes for each member of a new list. Current members keep theirs, and others get the one that is in the room. */
-  #devicesOf(members: readonly string[]): string[] {
-    const present = new Map<string, string>(
-      [...this.#scope.endpoints(), this.#host.self].map((each) => [each.id, each.connectionId]),
-    )
-    return members.map(
-      (peer) => this.#parts?.member.machine.ledger.deviceOf(peer) ?? present.get(peer) ?? ORIGINAL_DEVICE,
-    )
+  async #hasFirstMembers({ value }: Vertex): Promise<boolean> {
+    if (this.#options.members === undefined) return true
+    const first = (value as string[]).slice(1)
+    const expected = await idsOf(this.#scope.waypost, this.#options.members)
+    const found = new Set(expected.map((ids) => ids.find((id) => first.includes(id))))
+    return !found.has(undefined) && found.size === first.length
   }
 
   #begin(founding: Vertex): { member: Member; proposals: Proposals } {
@@ -240,7 +237,7 @@ export class OpenAgreement {
             .catch(() => {})
       },
       report: (report) => this.#state !== 'closed' && this.#report(member, proposals, report),
-      isThisDevice: async (device) => this.#host.self.isOwnConnection?.(device) ?? true,
+      isThisDevice: (device) => isThisDevice(this.#scope.waypost, device),
       failed: (cause) =>
         void this.close(new WaypostError('storage-failed', 'a vote could not be stored', { cause })),
     })
@@ -314,9 +311,12 @@ export class OpenAgreement {
         return propose('propose', { key, value }, callOptions)
       },
       updateMembers: async (members, callOptions) => {
-        const value = checkMembers('updateMembers', members)
-        const content = { key: 'members', value, devices: this.#devicesOf(value) }
-        return propose('updateMembers', content, callOptions) as Promise<Decision<string[]>>
+        checkMembers('updateMembers', members)
+        const seen = ledger.number - 1 // A list that is decided during the lookups must count as a conflict.
+        const list = await listOf(this.#scope.waypost, members, this.#scope.endpoints(), ledger)
+        return propose('updateMembers', { key: 'members', seen, ...list }, callOptions) as Promise<
+          Decision<string[]>
+        >
       },
       moveVoteHere: async (callOptions) => {
         const { id, connectionId } = this.#host.self

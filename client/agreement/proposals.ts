@@ -2,25 +2,14 @@
 // for the proposals of other members.
 
 import { signVertex } from '../../protocol/agreement/crypto/signatures.ts'
-import {
-  copyOfValue,
-  type Draft,
-  encodeProof,
-  encodeValue,
-  sortPeers,
-} from '../../protocol/agreement/crypto/wire.ts'
+import { copyOfValue, type Draft, encodeProof, encodeValue } from '../../protocol/agreement/crypto/wire.ts'
 import { isHousekeeping, isRuleKey, type Objection, withdrawalKey } from '../../protocol/agreement/ledger.ts'
-import {
-  MEMBERS_MAX,
-  openProposalsMax,
-  RULE_VALUE_BYTES_MAX,
-  VALUE_BYTES_MAX,
-} from '../../protocol/agreement/limits.ts'
+import { openProposalsMax, RULE_VALUE_BYTES_MAX, VALUE_BYTES_MAX } from '../../protocol/agreement/limits.ts'
 import type { Certificate, Vertex } from '../../protocol/agreement/types.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
-import { checkPeerId, isPeerId } from '../../protocol/core/identity/peer-id.ts'
+import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type CallOptions, type FeatureHost, Listeners, within } from '../core/index.ts'
 import type { AgreementOptions, Decision, Proposal } from './api.ts'
 import type { Member } from './member.ts'
@@ -28,7 +17,7 @@ import type { Member } from './member.ts'
 const KEY_BYTES_MAX = 255
 const TIMEOUT_HINT = 'The proposal may still become final. `tally` shows who has answered.'
 
-export type Content = Pick<Draft, 'key' | 'value' | 'devices'>
+export type Content = Pick<Draft, 'key' | 'value'> & Partial<Draft>
 
 export function proposalOf(vertex: Vertex): Proposal {
   const { id, key, proposer, timeMs } = vertex
@@ -62,18 +51,6 @@ export function decisionOf(
       return proofSince(founding.id)
     },
   }
-}
-
-/** Validates a list of members, and returns it in canonical order. */
-export function checkMembers(what: string, members: readonly string[]): string[] {
-  if (!Array.isArray(members)) throw new TypeError(`${what}: members must be an array of peer ids`)
-  for (const peer of members) checkPeerId(peer)
-  const sorted = sortPeers(members)
-  if (sorted.length === 0 || sorted.length > MEMBERS_MAX)
-    throw new RangeError(
-      `${what}: an agreement must have 1 to ${MEMBERS_MAX} members, not ${sorted.length}; other peers can read it without being members`,
-    )
-  return sorted
 }
 
 export const isPeerList = (value: unknown): value is string[] => Array.isArray(value) && value.every(isPeerId)

@@ -137,6 +137,12 @@ export class Users {
     return newest?.id === peer ? newest.userId : undefined
   }
 
+  /** Resolves to the most recently seen device of a user's identity, according to the edge. */
+  async lastDeviceOf(peer: string): Promise<string | undefined> {
+    return (await request<{ deviceId?: string }>(this.#host.edge, `v1/users?peer=${peer}&withDevice=1`))
+      .deviceId
+  }
+
   // ---- enrolment -------------------------------------------------------------------------------------------------
 
   async #start(): Promise<void> {

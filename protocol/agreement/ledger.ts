@@ -98,7 +98,7 @@ export const quorumOf = (count: number): number => Math.floor((2 * count) / 3) +
 
 /** Returns true if the built-in rules depend on this key's value. */
 export const isRuleKey = (key: string): boolean =>
-  key === 'owner' || key.startsWith('ban/') || key.startsWith('role/') || key.startsWith('device/')
+  key === 'owner' || key.startsWith('ban/') || key.startsWith('role/') || isHousekeeping(key)
 
 export const isHousekeeping = (key: string): boolean =>
   key.startsWith('device/') || key.startsWith('withdrawn/')

@@ -6,6 +6,7 @@ import { Roster } from '../../protocol/core/room/client/roster.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { CLOSED, withAccess } from '../support/tokens.ts'
+import { newUser, openUser } from '../support/users.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {
@@ -49,4 +50,24 @@ it('lets a read-only member follow decisions, but not propose or vote', async ()
   await third.close()
   expect(await codeOf(first.propose('size', 2, { timeoutMs: 2_000 }))).toBe('timeout')
   expect([await forbidden, first.get('colour')]).toEqual(['timeout', undefined])
+})
+
+it("lists members by user id, and gives an absent user's vote to the device that was seen last", async () => {
+  const [name, ada, bob] = [newRoom(), newUser('ada'), newUser('bob')]
+  const members = [{ userId: ada }, { userId: bob }]
+  const room = await (await openUser(edge.url, ada)).join(name)
+  expect(await codeOf(openAgreement(room, { members }))).toBe('user-unknown')
+  await (await openUser(edge.url, bob, 1)).close()
+  await (await openUser(edge.url, bob, 2)).close()
+  const agreement = await openAgreement(room, { members })
+  const open = async (device: number) =>
+    openAgreement(await (await openUser(edge.url, bob, device)).join(name), { members })
+
+  const laptop = await open(1)
+  expect([laptop.canVote, laptop.error?.hint]).toEqual([false, expect.stringContaining('on another device')])
+  expect((await open(2)).canVote).toBe(true)
+  await laptop.moveVoteHere()
+  await agreement.updateMembers(members.slice(1))
+  expect((await laptop.propose('colour', 'red')).number).toBe(3)
+  expect(await codeOf(laptop.updateMembers([{ userId: 'nobody' }]))).toBe('user-unknown')
 })

@@ -6,7 +6,7 @@ export const BASES: Readonly<Record<string, readonly string[]>> = {
   'admin/protection': ['monitoring'],
   /** The recovery drill writes mail and DHT records. */
   'admin/recovery': ['dht', 'mail'],
-  agreement: ['connections'],
+  agreement: ['connections', 'users'],
   compute: ['connections', 'dht'],
   dht: ['connections'],
   documents: ['connections'],

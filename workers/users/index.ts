@@ -60,9 +60,17 @@ const routes: Routes = {
     summary: 'Look up a user by user id, or by the peer id of a current or replaced identity',
     access: {},
     priority: 'normal',
-    query: { ...query, userId: s.text({ maxLength: 512 }), peer: s.peerId },
+    query: {
+      ...query,
+      userId: s.text({ maxLength: 512 }),
+      peer: s.peerId,
+      withDevice: s.described('Also return the most recently seen device', s.only('1')),
+    },
     responses: {
-      200: s.json('The user, if one has enrolled', s.object({ user: s.optional(s.object(record, 'User')) })),
+      200: s.json(
+        'The user, if one has enrolled',
+        s.object({ user: s.optional(s.object(record, 'User')), deviceId: s.optional(s.peerId) }),
+      ),
     },
     handler: findUser,
   },
@@ -114,9 +122,14 @@ const routes: Routes = {
 
 async function findUser(c: EdgeContext): Promise<Response> {
   if (c.get('access') === undefined) return c.json({})
-  const { userId = '', peer } = c.req.query()
+  const { userId = '', peer, withDevice } = c.req.query()
   const entry = await (peer === undefined ? shardOf(c, userId).entry(userId) : ownerOf(c, peer as PeerId))
-  return c.json({ user: entry && { userId: entry.userId, id: entry.id, previousIds: entry.previousIds } })
+  const devices = entry && withDevice ? await devicesOf(c)?.list(c, entry.id) : undefined
+  const deviceId = devices?.toSorted((a, b) => b.seenAtMs - a.seenAtMs)[0]?.id
+  return c.json({
+    user: entry && { userId: entry.userId, id: entry.id, previousIds: entry.previousIds },
+    deviceId,
+  })
 }
 
 async function enrolCaller(c: EdgeContext): Promise<Response> {
