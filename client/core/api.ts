@@ -370,19 +370,33 @@ export interface ChannelOptions<Message> {
   readonly schema?: Schema<Message>
 }
 
-/** Options for operations that report progress. For files, `timeoutMs` limits the time without progress, and not the whole transfer. */
+/**
+ * Options for operations that report progress. For files, `timeoutMs` limits the time without progress, including outages. Without it, an
+ * accepted file outlasts an outage of any length.
+ */
 export interface Transfer extends CallOptions {
   /** Called with a number from 0 to 1. */
   readonly onProgress?: (fraction: number) => void
 }
 
-/**
- * A peer that accepted a file but did not receive all of it. When `sendFile` to everyone fails for some peers, the error's `cause` lists
- * them.
- */
-export interface FileFailure {
-  readonly peer: PeerId
-  readonly error: WaypostError
+export interface FileOptions extends Transfer {
+  /** Anything that a message can hold, up to about 3 kB. The receiver sees it in the offer. */
+  readonly metadata?: unknown
+  /** How long the receiver may take to accept or decline. Default: `timeoutMs`, or 30 seconds. */
+  readonly offerTimeoutMs?: number
+}
+
+export interface RoomFileOptions extends FileOptions {
+  /** Called as soon as the outcome for one peer is known, while the others may still be deciding or receiving. */
+  readonly onResult?: (result: FileResult) => void
+}
+
+/** The outcome for one of the peers to which a file was offered. */
+export interface FileResult {
+  readonly to: Contact & { readonly connectionId: string }
+  readonly state: 'received' | 'failed'
+  /** Why the peer does not have the file: for example `declined`, or `timeout` if it did not answer. */
+  readonly error: WaypostError | undefined
 }
 
 /** A two-way byte stream, made of the platform's own `ReadableStream` and `WritableStream`. */
@@ -398,15 +412,28 @@ export interface ByteStream {
 
 /**
  * A file that a peer has offered. Nothing is transferred before `accept` or `stream` is called, and the offer expires at the sender's
- * `timeoutMs`.
+ * `offerTimeoutMs`.
  */
 export interface IncomingFile {
+  /** The same whenever the same peer offers the same contents, also after a reload. It is safe to use as a file name. */
+  readonly id: string
   readonly name: string
   readonly type: string
   readonly size: number
+  /** What the sender passed to `sendFile`. It has not been validated. */
+  readonly metadata: unknown
+  /** How much of this file an earlier `accept()` has stored on this device. If it is above 0, the user has accepted the file before. */
+  readonly receivedBytes: number
+  /**
+   * Receives the whole file. With a persistent identity, it continues from what an earlier page has received of the same file.
+   *
+   * @throws {WaypostError} `reset` if the sender cancels, `peer-unreachable` if it leaves, and `timeout` if the offer has expired.
+   * @example
+   * files.on('file', async (offer) => show(await offer.accept()))
+   */
   accept(options?: Transfer): Promise<File>
-  /** Accepts the file as a stream. Use this for files that do not fit into memory. */
-  stream(options?: Transfer): ByteStream['readable']
+  /** Accepts the file as a stream, which begins at byte `offset`. Use this for files that do not fit into memory. */
+  stream(options?: Transfer & { readonly offset?: number }): ByteStream['readable']
   decline(): void
 }
 
@@ -437,13 +464,13 @@ export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
    */
   open(options: CallOptions & { readonly to: To }): Promise<ByteStream>
   /**
-   * Offers a file, and resolves when the peer has all of it.
+   * Offers a file, and resolves when the peer has all of it. The transfer resumes after an outage, and after the receiver has reloaded.
    *
    * @throws {WaypostError} `declined` if the peer declines the file, and `timeout` if it does not answer or the transfer stalls.
    * @example
-   * await channel.sendFile(file, { to: peer, timeoutMs: 120_000 }) // A person has two minutes to accept.
+   * await channel.sendFile(file, { to: peer, offerTimeoutMs: 120_000 }) // A person has two minutes to accept.
    */
-  sendFile(file: Blob, options: Transfer & { readonly to: To }): Promise<void>
+  sendFile(file: Blob, options: FileOptions & { readonly to: To }): Promise<void>
   readonly on: On<ChannelEvents<Message, Reply, From>>
 }
 
@@ -458,8 +485,16 @@ export interface RoomChannel<Message = unknown, Reply = unknown, From = Contact>
    * await chat.send('Hello, everyone')
    */
   send(message: Message, options?: SendOptions & { readonly to?: To }): Promise<Receipt>
-  /** Without `to`, offers the file to everyone in the room. Resolves when every peer that accepted the file has received it. */
-  sendFile(file: Blob, options?: Transfer & { readonly to?: To }): Promise<void>
+  /** Offers a file to one peer, and resolves when the peer has all of it. */
+  sendFile(file: Blob, options: FileOptions & { readonly to: To }): Promise<void>
+  /**
+   * Offers a file to everyone in the room, and resolves with one result for each peer. A peer that fails does not make the call reject.
+   *
+   * @example
+   * const results = await files.sendFile(photo, { metadata: { album: 'Rome' } })
+   * for (const { to, error } of results) if (error) console.log(`${to.id} did not get it: ${error.message}`)
+   */
+  sendFile(file: Blob, options?: RoomFileOptions): Promise<FileResult[]>
 }
 
 export interface MessageInfo<From> {

@@ -13,7 +13,10 @@ const files = room.channel('files')
 
 files.on('file', async (offer) => {
   state.textContent = `Receiving ${offer.name} …`
-  const file = await offer.accept({ onProgress })
+  const file = await offer.accept({ onProgress }).catch((error) => {
+    state.textContent = `${offer.name} did not arrive: ${error.message}`
+  })
+  if (file === undefined) return
   const link = document.createElement('a')
   link.href = URL.createObjectURL(file)
   link.download = link.textContent = file.name
@@ -29,8 +32,11 @@ async function send(file) {
     return
   }
   state.textContent = `Sending ${file.name} …`
-  await files.sendFile(file, { onProgress })
-  state.textContent = `${file.name} has arrived.`
+  const results = await files.sendFile(file, { onProgress })
+  const failure = results.find(({ error }) => error)?.error
+  state.textContent = failure
+    ? `${file.name} did not reach everybody: ${failure.message}`
+    : `${file.name} has arrived.`
 }
 
 document.querySelector('input').onchange = ({ target }) => send(target.files[0])

@@ -4,6 +4,7 @@
 // exit run as actors instead, as in the scenarios.
 
 import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Room, type RoomChannel, type Waypost, WaypostError } from '../../client/index.ts'
 import { connect as connectInNode } from '../../client/node.ts'
@@ -274,13 +275,32 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     await until('both messages arrive', () => bob.received.length === 2, 5_000)
   },
 
-  /** Eve accepts a file and goes offline after the first bytes. The call must fail even though Bob received the file. */
+  /** Eve accepts a file and goes offline after the first bytes. The result must say so, even though Bob received the file. */
   async 'file-to-all'(stage) {
     const [ada, bob, eve] = await stage.members(3)
     bob.chat.on('file', (file) => outcomeOf(file.accept()))
     eve!.chat.on('file', (file) => outcomeOf(file.accept({ onProgress: () => eve!.proxy.refuse() })))
-    const sending = ada.chat.sendFile(new Blob([new Uint8Array(4_000_000)]))
-    await assert.rejects(within(3 * DEFAULT_TIMEOUT_MS, sending), WaypostError)
+    const results = await ada.chat.sendFile(new Blob([new Uint8Array(4_000_000)]), { timeoutMs: 10_000 })
+    assert.deepEqual(results.map(({ state }) => state).sort(), ['failed', 'received'])
+  },
+
+  /** Ada and Bob send each other a file, and Bob is offline until both have left the other's room and given up their streams. */
+  async 'file-outage'(stage) {
+    const [ada, bob] = await stage.members(2)
+    const bytes = randomBytes(4_000_000)
+    const started = new Set<Member>()
+    const transfers = [ada, bob].map(async (member) => {
+      const onProgress = () => started.size < 2 && started.add(member).size === 2 && bob.proxy.refuse()
+      const receiving = new Promise<File>((resolve) =>
+        member.chat.on('file', (file) => resolve(file.accept({ onProgress }))),
+      )
+      await member.chat.sendFile(new Blob([bytes]), { to: member.room.peers[0]! })
+      assert.ok(bytes.equals(new Uint8Array(await (await receiving).arrayBuffer())))
+    })
+    assert.equal(await within(3 * RECONNECT_GRACE_MS, Promise.race(transfers)), 'late')
+    assert.deepEqual([ada.room.peers, bob.room.peers], [[], []])
+    bob.proxy.recover()
+    assert.notEqual(await within(60_000, Promise.all(transfers)), 'late')
   },
 
   /** Bob adds his listener late. Each of Ada's messages must either be buffered for him, or make her send fail. */

@@ -53,6 +53,8 @@ export const ROOM_ACTIVITIES: readonly Activity[] = [
 ]
 
 const TRANSFER_BYTES_MAX = 400_000
+/** A killed peer looks like an outage, for which a file would wait indefinitely. */
+const FILE_LIMIT = { timeoutMs: 60_000 }
 /** A stream begins with its key and its size, padded to this length. */
 const STREAM_HEADER_BYTES = 32
 /** Limits pending calls, since a real application would also stop sending at some point. */
@@ -344,7 +346,7 @@ export class Workload {
       if (kind === 'unicast') return chat.send(this.#message(kind, key), { to })
       if (kind === 'request') return { reply: await chat.request(this.#message(kind, key), { to }) }
       const bytes = bytesOf(key, Math.floor(this.#random.next() ** 3 * TRANSFER_BYTES_MAX))
-      if (kind === 'file') await chat.sendFile(new File([bytes], key), { to })
+      if (kind === 'file') await chat.sendFile(new File([bytes], key), { to, ...FILE_LIMIT })
       else await this.#writeStream(await chat.open({ to }), key, bytes)
     })
   }
@@ -380,7 +382,7 @@ export class Workload {
   }
 
   async #acceptFile(file: IncomingFile): Promise<undefined> {
-    const bytes = new Uint8Array(await (await file.accept()).arrayBuffer())
+    const bytes = new Uint8Array(await (await file.accept(FILE_LIMIT)).arrayBuffer())
     this.#received({ kind: 'file', key: file.name as Key, size: file.size, bytes })
   }
 

@@ -143,7 +143,6 @@ const WAITING_OVERHEAD_BYTES = 512
 
 /** How many streams and files may wait for a channel's first listener. Further ones are refused. */
 const WAITING_STREAMS_MAX = 16
-const TRANSFER_OPTIONS = ['to', 'timeoutMs', 'signal', 'onProgress']
 
 export function isReservedChannel(name: string): boolean {
   return name.startsWith(RESERVED)
@@ -217,7 +216,8 @@ export class Channels<From extends Contact> {
   }
 
   receiveStream(incoming: IncomingStream, from: From): void {
-    if (!this.#channels.has(incoming.channel) && !this.#admitName(incoming.channel, from))
+    if (incoming.resume) incoming.resume()
+    else if (!this.#channels.has(incoming.channel) && !this.#admitName(incoming.channel, from))
       incoming.stream.refuse('too-many-waiting')
     else this.#channel(incoming.channel).receiveStream(incoming, from)
   }
@@ -245,14 +245,15 @@ export class Channels<From extends Contact> {
     const calls: ChannelCalls<From> = {
       send: (message, options) => this.#send(name, message, options),
       request: (message, options) => this.#request(name, message, options),
-      open: async (options = {} as never) => {
-        checkOptions('open', options, TRANSFER_OPTIONS)
-        return (await import('./transfers.ts').catch(loadFailed)).openStream(this.#owner, name, options)
-      },
-      sendFile: async (file, options = {}) => {
-        checkOptions('sendFile', options, TRANSFER_OPTIONS)
-        return (await import('./transfers.ts').catch(loadFailed)).sendFile(this.#owner, name, file, options)
-      },
+      open: async (options) =>
+        (await import('./transfers.ts').catch(loadFailed)).openStream(this.#owner, name, options),
+      sendFile: async (file: Blob, options?: object) =>
+        (await import('./files/send.ts').catch(loadFailed)).sendFile(
+          this.#owner,
+          name,
+          file,
+          options,
+        ) as never,
     }
     const channel = new NamedChannel<From>(calls, {
       reply: (message, results) => this.#requests.reply(message, results),

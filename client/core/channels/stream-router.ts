@@ -7,12 +7,14 @@ import { lacks } from '../../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Contact } from '../api.ts'
 import type { Endpoint, WaypostStream } from '../base/types.ts'
+import type { ClientParts } from '../client-parts.ts'
 import type { ClientFeatures } from '../extensions.ts'
 import type { Links } from '../link/links.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import { LinkStreams } from '../streams/link-streams.ts'
-import type { PeerStream } from '../streams/stream.ts'
+import type { PeerStream, Remote } from '../streams/stream.ts'
 import type { Channels } from './channels.ts'
+import { Downloads } from './files/receive.ts'
 import { type IncomingStream, notConnectedError, receiveStream } from './transfers.ts'
 
 /** How long `close()` waits for peers to be notified that their streams have ended. */
@@ -24,7 +26,7 @@ const CHANNEL_STREAM = 'waypost/channel'
 export type StreamHandler = (stream: WaypostStream, from: Endpoint) => void
 
 export interface StreamsOwner {
-  readonly parts: { readonly identity: Pick<Endpoint, 'connectionId'> }
+  readonly parts: ClientParts
   /** The receivers of streams by label. Streams with other labels are refused. */
   readonly streamHandlers: Map<string, StreamHandler>
   readonly links: Links
@@ -37,9 +39,13 @@ export interface StreamsOwner {
 export class Streams {
   readonly #owner: StreamsOwner
   readonly #links = new Map<PeerLink, LinkStreams>()
+  readonly #downloads: Downloads
 
   constructor(owner: StreamsOwner) {
     this.#owner = owner
+    const { isPersistent, storage, failures } = owner.parts
+    const onFailure = failures.reporter('storing an incomplete file')
+    this.#downloads = new Downloads(isPersistent ? { storage, onFailure } : undefined)
   }
 
   openForChannel({ connectionId }: Endpoint): PeerStream {
@@ -53,7 +59,7 @@ export class Streams {
     const { views, links, channels, dropped } = this.#owner
     let incoming: IncomingStream
     try {
-      incoming = await receiveStream(stream)
+      incoming = await receiveStream(stream, (offer) => this.#downloads.offered(stream, from, offer))
     } catch (error) {
       if (error instanceof WaypostError) return // The stream failed, and the sender already knows the cause.
       dropped('malformed')
@@ -75,7 +81,8 @@ export class Streams {
   }
 
   receive(link: PeerLink, message: Uint8Array): void {
-    if (link.isClosed) return // The link ended while this module was loading.
+    // The link may have ended while this module was loading. An empty message is a probe, which the link has already acknowledged.
+    if (link.isClosed || message.length === 0) return
     this.#owner.features?.extensions.streamShaper?.moved(link, false, message.length)
     this.#of(link).message(message)
   }
@@ -92,6 +99,7 @@ export class Streams {
 
   /** Ends the streams of a room. Resolves when all reachable peers have been notified. */
   async closeRoom(room: string): Promise<void> {
+    this.#downloads.close(new WaypostError('closed', `the room '${room}' is closed`), room)
     await Promise.all(
       [...this.#links].map(([link, streams]) => {
         const known = streams.closeRoom(room)
@@ -102,6 +110,7 @@ export class Streams {
 
   /** Ends all streams. Resolves when the peers have been notified, or after a second. Call it before the links close. */
   async close(): Promise<void> {
+    this.#downloads.close(new WaypostError('closed', 'this Waypost is closed'))
     const open = [...this.#links].filter(([link]) => link.isReachable)
     await withDeadline(Promise.all(open.map(([, streams]) => streams.shutDown())), FLUSH_TIMEOUT_MS, () => {})
     for (const streams of this.#links.values()) streams.close()
@@ -123,6 +132,7 @@ export class Streams {
           this.#owner.features?.extensions.streamShaper?.moved(link, true, length)
         },
         turn: (share, bytes) => this.#owner.features?.extensions.streamShaper?.turn(link, share, bytes),
+        remote: remoteOf(link, this.#owner.links),
         isReachable: () => link.isReachable,
         opened: (stream) => {
           if (stream.label === CHANNEL_STREAM) return void this.#receiveForChannel(stream, link)
@@ -136,5 +146,16 @@ export class Streams {
     )
     this.#links.set(link, streams)
     return streams
+  }
+}
+
+function remoteOf(first: PeerLink, { all }: Links): Remote {
+  // After a long absence, an endpoint returns with a new link.
+  const link = () => all.get(first.connectionId) ?? first
+  const probe = () => link().send('streams', new Uint8Array(), { timeoutMs: Number.POSITIVE_INFINITY })
+  return {
+    hasLeft: () => link().hasLeft && !link().isKnown,
+    probe: async () => link().isKnown && probe().then(Boolean, () => false),
+    siblings: () => [...all.values()].filter(({ id, isKnown }) => id === first.id && isKnown),
   }
 }

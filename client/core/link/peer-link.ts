@@ -199,6 +199,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
   #early: { readonly data: Uint8Array; readonly untilMs: number }[] = []
   #connectSoon: Alarm | undefined
   isClosed = false
+  /** True if the endpoint's latest departure from a room was not caused by a lost connection. */
+  hasLeft = false
   datagramAtMs = 0
 
   constructor(options: PeerLinkOptions, listener: LinkListener) {

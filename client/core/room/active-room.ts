@@ -211,7 +211,9 @@ export class ActiveRoom {
         this.#view?.arrived(member)
       },
       departed: (member, departure) => {
-        if (departure === 'revoked') links.all.get(member.connectionId)?.closeDirect()
+        const link = links.all.get(member.connectionId)
+        if (link) link.hasLeft = departure !== 'timeout'
+        if (departure === 'revoked') link?.closeDirect()
         links.departed(this.connection, member)
         this.#view?.departed(member, departure)
       },

@@ -19,7 +19,7 @@ export interface LinkStreamsOptions {
   readonly even: boolean
 }
 
-export interface StreamsListener extends Pick<StreamPort, 'turn' | 'isReachable'> {
+export interface StreamsListener extends Pick<StreamPort, 'turn' | 'isReachable' | 'remote'> {
   /** Resolves when the peer has the message. */
   send(message: Uint8Array): Promise<unknown>
   /** Called when the peer has opened a stream, which the listener must accept or refuse. */
@@ -44,6 +44,7 @@ export class LinkStreams {
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
     this.#port = {
       dispatch: (input) => this.#runner.dispatch(input),
+      remote: listener.remote,
       turn: listener.turn,
       isFull: (stream) => this.#machine.isFull(stream),
       isReachable: listener.isReachable,
@@ -163,9 +164,7 @@ export class LinkStreams {
         return new WaypostError(
           'peer-unreachable',
           'the peer closed, reloaded its page, or was unreachable for too long',
-          {
-            hint: 'Transfers do not resume. Start again when the peer is connected.',
-          },
+          { hint: 'Start again when the peer is connected.' },
         )
     }
   }
@@ -177,8 +176,7 @@ const REFUSALS: Record<StreamRefusal, string> = {
   'not-allowed': 'the peer refused the transfer, because this client has no right to send',
   'not-a-member': 'the peer refused the transfer, because it does not share this room with us',
   'too-many-waiting': 'too many streams and files are already waiting for a listener at the peer',
-  malformed:
-    'the peer could not read the header of the transfer, whose room, channel and file names must fit into 4,096 bytes',
+  malformed: 'the peer could not read the header of the transfer',
 }
 
 /** Returns a random instance id. It is never 0, because 0 stands for an unknown instance. */

@@ -11,10 +11,10 @@ import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { StreamRefusal } from '../../../protocol/core/streams/frames.ts'
 import { STREAM_PENDING_BYTES_MAX } from '../../../protocol/core/streams/limits.ts'
 import type { StreamsInput } from '../../../protocol/core/streams/machine.ts'
-import type { CallOptions } from '../api.ts'
 import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
 import { checkOptions } from '../base/options.ts'
-import type { WaypostStream } from '../base/types.ts'
+import type { Endpoint, WaypostStream } from '../base/types.ts'
+import type { CallLimits } from '../base/within.ts'
 
 const SMALL_BYTES = 1_024
 const SHARED_BYTES = 4_096
@@ -69,7 +69,18 @@ const WRITE_AHEAD_BYTES = 128 * 1024
 export const TIMED_OUT = 2 ** 32 - 1
 const CODE_MAX = TIMED_OUT - 1
 
+/** The endpoint at the other end of a stream. These functions keep working after the stream, and even its link, have ended. */
+export interface Remote {
+  /** True if the endpoint has left on purpose or was removed. False if it has only lost its connection, however long ago. */
+  hasLeft(): boolean
+  /** Resolves to true when the endpoint has acknowledged a message, and to false when the link has given up. */
+  probe(): Promise<boolean>
+  /** Returns all endpoints of the same peer that are in one of our rooms, with the newest last. */
+  siblings(): readonly Endpoint[]
+}
+
 export interface StreamPort {
+  readonly remote: Remote
   dispatch(input: StreamsInput): void
   isFull(stream: number): boolean
   progressAtMs(stream: number, expectsData: boolean): number
@@ -151,8 +162,17 @@ export class PeerStream implements WaypostStream {
     return this.#receiving === 'failed'
   }
 
+  get remote(): Remote {
+    return this.#port.remote
+  }
+
+  /** See `StreamsMachine.progressAtMs`. */
+  progressAtMs(expectsData: boolean): number {
+    return this.#port.progressAtMs(this.id, expectsData)
+  }
+
   /** Applies a call's timeout and signal to the stream for the rest of its lifetime. */
-  limit({ timeoutMs, signal }: CallOptions): void {
+  limit({ timeoutMs, signal }: Pick<CallLimits, 'timeoutMs' | 'signal'>): void {
     this.#timeoutMs = timeoutMs
     if (signal === undefined) return
     const abort = () =>
@@ -170,7 +190,7 @@ export class PeerStream implements WaypostStream {
   watch<T>(waiting: Promise<T>, problem: string, expectsData = false): Promise<T> {
     const beganAtMs = nowMs()
     const check = () => {
-      const progressAtMs = Math.max(beganAtMs, this.#port.progressAtMs(this.id, expectsData))
+      const progressAtMs = Math.max(beganAtMs, this.progressAtMs(expectsData))
       // While the peer is reconnecting, we extend the default timeout. Otherwise the stream would fail before the peer's grace period ends.
       const isReconnecting = this.#timeoutMs === undefined && !this.#port.isReachable()
       const limitMs = this.timeoutMs + (isReconnecting ? RECONNECT_GRACE_MS : 0)

@@ -1,7 +1,11 @@
 // Tests files and streams on channels, with Node clients and a real edge. transfers.test.ts covers timeouts and hostile senders.
 
+import { randomBytes } from 'node:crypto'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
-import type { ByteStream, FileFailure, Room, Waypost, WaypostError } from '../../../client/index.ts'
+import type { ByteStream, FileResult, IncomingFile, Room, Waypost } from '../../../client/index.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
 import { FlakyProxy } from '../../support/flaky-proxy.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
@@ -67,6 +71,90 @@ describe('a file', () => {
   })
 })
 
+describe('an incomplete file', () => {
+  const PART = 4 * 1_024 * 1_024
+  const bytes = new Uint8Array(randomBytes(PART + 1_000_000))
+  const nextOffer = (room: Room) =>
+    new Promise<IncomingFile>((resolve) => room.channel('files').on('file', resolve))
+  const equals = async (file: Blob | Response, expected: Uint8Array) =>
+    Buffer.from(await file.arrayBuffer()).equals(expected)
+  /** Returns a function that loads the page of an identity. */
+  const pages = () => {
+    const [directory, name] = [mkdtempSync(join(tmpdir(), 'waypost-')), newRoom()]
+    onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
+    return async (identity: string) => {
+      const waypost = await openClient(edge.url, { identity, directory })
+      return { waypost, room: await waypost.join(name) }
+    }
+  }
+  /** Accepts the file, and stops the transfer after its first part. */
+  const acceptPart = async (offer: IncomingFile, stop: () => void) => {
+    await new Promise<void>(
+      (resolve) =>
+        void offer.accept({ onProgress: (fraction) => fraction > 0.85 && resolve() }).catch(() => {}),
+    )
+    stop()
+  }
+
+  it('is offered again to a receiver that reloads, which continues where it stopped', {
+    tags: ['slow'],
+  }, async () => {
+    const load = pages()
+    const [bob, ada] = [await load('bob'), await load('ada')]
+    const sending = ada.room
+      .channel('files')
+      .sendFile(new Blob([bytes]), { to: bob.waypost.id, metadata: { album: 7 } })
+    const first = await nextOffer(bob.room)
+    await acceptPart(first, () => bob.waypost.close())
+    await bob.waypost.close()
+    const second = await nextOffer((await load('bob')).room)
+    expect([first.receivedBytes, second.receivedBytes, second.id, second.metadata]).toEqual([
+      0,
+      PART,
+      first.id,
+      { album: 7 },
+    ])
+    const fractions: number[] = []
+    expect(
+      await equals(await second.accept({ onProgress: (fraction) => fractions.push(fraction) }), bytes),
+    ).toBe(true)
+    expect(fractions[0]).toBeGreaterThan(PART / bytes.length)
+    await sending
+  })
+
+  it('is continued only by the same contents from the same sender, and is deleted once complete', {
+    tags: ['slow'],
+  }, async () => {
+    const load = pages()
+    const [bob, ada, eve] = [await load('bob'), await load('ada'), await load('eve')]
+    const offer = async (from: Room, contents: Uint8Array<ArrayBuffer>) => {
+      const file = new File([contents], 'film', { lastModified: 1 })
+      from
+        .channel('files')
+        .sendFile(file, { to: bob.waypost.id })
+        .catch(() => {})
+      return nextOffer(bob.room)
+    }
+    await acceptPart(await offer(ada.room, bytes), () => ada.waypost.close())
+    const { room } = await load('ada')
+    expect((await offer(eve.room, bytes)).receivedBytes).toBe(0)
+    expect((await offer(room, bytes.with(PART / 2, bytes[PART / 2]! ^ 1))).receivedBytes).toBe(0)
+    const again = await offer(room, bytes)
+    expect([again.receivedBytes, await equals(await again.accept(), bytes)]).toEqual([PART, true])
+    expect((await offer(room, bytes)).receivedBytes).toBe(0)
+  })
+
+  it('can be streamed from an offset', async () => {
+    const { rooms, clients } = await openRoom(edge.url, [{}, {}])
+    const sending = rooms[0]!.channel('files').sendFile(new Blob([bytes]), { to: clients[1]!.id })
+    const offer = await nextOffer(rooms[1]!)
+    expect(() => offer.stream({ offset: bytes.length + 1 })).toThrow(RangeError)
+    const offset = bytes.length - 70_001
+    expect(await equals(new Response(offer.stream({ offset })), bytes.subarray(offset))).toBe(true)
+    await sending
+  })
+})
+
 describe('a stream', () => {
   it('carries bytes in both directions', async () => {
     const [ada, bob] = await trio()
@@ -117,9 +205,9 @@ describe('a file or stream transfer', () => {
     await expect.poll(() => names).toEqual(['fresh'])
   })
 
-  it('to the whole room rejects if a peer fails after accepting it, and the error names that peer', async () => {
-    const { clients, rooms } = await openRoom(edge.url, [{}, {}, {}])
-    const [ada, bob, eve] = rooms as [Room, Room, Room]
+  it('to the whole room reports the result of each peer, without waiting for one that does not answer', async () => {
+    const { clients, rooms } = await openRoom(edge.url, [{}, {}, {}, {}])
+    const [ada, bob, eve, slow] = rooms as [Room, Room, Room, Room]
     const received = new Promise<File>((resolve) =>
       bob.channel('files').on('file', (file) => resolve(file.accept())),
     )
@@ -131,13 +219,16 @@ describe('a file or stream transfer', () => {
           resolve(codeOf(file.accept({ signal: stop.signal, onProgress: () => stop.abort() }))),
         ),
     )
-    const error: WaypostError = await ada
-      .channel('files')
-      .sendFile(new Blob([bytesOf(300_000)]))
-      .catch((error) => error)
-    expect(error.message).toContain(clients[2]!.id)
-    expect((error.cause as FileFailure[]).map(({ peer, error }) => [peer, error.code])).toEqual([
-      [clients[2]!.id, 'reset'],
+    const early: FileResult[] = []
+    const onResult = (result: FileResult) => early.push(result)
+    const sending = ada.channel('files').sendFile(new Blob([bytesOf(300_000)]), { onResult })
+    await expect.poll(() => early).toHaveLength(2)
+    slow.channel('files').on('file', (file) => file.decline())
+    const results = (await sending).map(({ to, state, error }) => [to.id, state, error?.code])
+    expect(results).toEqual([
+      [clients[1]!.id, 'received', undefined],
+      [clients[2]!.id, 'failed', 'reset'],
+      [clients[3]!.id, 'failed', 'declined'],
     ])
     expect([(await received).size, await aborted]).toEqual([300_000, 'aborted'])
   })

@@ -1,22 +1,29 @@
 // Tests the timeouts of files and streams, and how a receiver handles hostile senders. Two real `LinkStreams` instances communicate over a
 // simulated link, in virtual time.
 
+import { hash } from 'node:crypto'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { Endpoint } from '../../../client/core/base/types.ts'
-import {
-  type IncomingStream,
-  openStream,
-  receiveStream,
-  sendFile,
-} from '../../../client/core/channels/transfers.ts'
+import { Downloads } from '../../../client/core/channels/files/receive.ts'
+import { sendFile } from '../../../client/core/channels/files/send.ts'
+import { type IncomingStream, openStream, receiveStream } from '../../../client/core/channels/transfers.ts'
 import { LinkStreams } from '../../../client/core/streams/link-streams.ts'
-import type { IncomingFile, Transfer } from '../../../client/index.ts'
+import type { FileOptions, IncomingFile, Transfer } from '../../../client/index.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'Date', 'performance'] }))
-afterEach(() => void vi.useRealTimers())
+// The real function answers from another thread, for which virtual time does not wait.
+beforeEach(
+  () =>
+    void vi
+      .spyOn(crypto.subtle, 'digest')
+      .mockImplementation(
+        async (_, bytes) => new Uint8Array(hash('sha256', bytes as Uint8Array, 'buffer')).buffer,
+      ),
+)
+afterEach(() => void vi.useRealTimers().restoreAllMocks())
 
 const BOB = { id: 'bob', connectionId: 'bob' } as Endpoint
 const pass = (ms: number) => vi.advanceTimersByTimeAsync(ms)
@@ -27,13 +34,22 @@ class Pair {
   /** In the state `silent`, nothing arrives but the link has not noticed the failure. */
   state: 'up' | 'silent' | 'reconnecting' = 'up'
   bytesPerMs = 10_000
+  hasLeft = false
+  /** The endpoint that Bob takes the streams to come from. */
+  from = { id: 'ada', connectionId: 'ada' } as Endpoint
+  /** Counts how often the link has given up. Messages from before are lost. */
+  #epoch = 0
+  readonly downloads = new Downloads(undefined)
   readonly incoming: IncomingStream[] = []
   readonly ada: LinkStreams = this.#host(true, () => this.bob)
   readonly bob: LinkStreams = this.#host(false, () => this.ada)
   readonly #owner = {
     room: 'room',
     audience: () => [BOB],
-    endpointOf: () => BOB,
+    endpointOf: () => {
+      if (this.state === 'reconnecting') throw new WaypostError('peer-unreachable', 'Bob is not in the room')
+      return BOB
+    },
     checkRight: () => {},
     openStream: async () => this.ada.open('channel'),
   }
@@ -43,14 +59,25 @@ class Pair {
   }
 
   /** Sends a file that can be read without any real time passing. */
-  send(size: number, options: Transfer = {}) {
-    const stream = () => streamOf(new Uint8Array(size))
-    const file = Object.defineProperties(new Blob([]), { size: { value: size }, stream: { value: stream } })
-    return this.sendBlob(file, options)
+  send(contents: number | Uint8Array, options: FileOptions = {}) {
+    const bytes = typeof contents === 'number' ? new Uint8Array(contents) : contents
+    const slice = (from: number, to: number) => ({ arrayBuffer: async () => bytes.slice(from, to).buffer })
+    return this.sendBlob(
+      Object.defineProperties(new Blob([]), { size: { value: bytes.length }, slice: { value: slice } }),
+      options,
+    )
   }
 
-  sendBlob(file: Blob, options: Transfer = {}) {
+  sendBlob(file: Blob, options: FileOptions = {}) {
     return outcomeOf(sendFile(this.#owner, 'files', file, { to: 'bob', ...options }))
+  }
+
+  /** Both sides give up their messages and streams, as they do after the grace period. */
+  giveUp(): void {
+    this.state = 'reconnecting'
+    this.#epoch++
+    this.ada.abandoned()
+    this.bob.abandoned()
   }
 
   async offer(): Promise<IncomingFile> {
@@ -69,19 +96,29 @@ class Pair {
     return new LinkStreams(
       { peer: BOB.id, even },
       {
+        remote: {
+          hasLeft: () => this.hasLeft,
+          probe: async () => {
+            while (this.state === 'silent') await sleep(1_000)
+            return this.state === 'up'
+          },
+          siblings: () => [BOB],
+        },
         send: (message) => {
+          const epoch = this.#epoch
           queue = queue.then(async () => {
             await sleep(1 + message.length / this.bytesPerMs)
             while (this.state !== 'up') await sleep(1_000)
-            other().message(message)
+            if (epoch === this.#epoch) other().message(message)
           })
           return queue
         },
         turn: () => undefined,
         isReachable: () => this.state !== 'reconnecting',
         opened: (stream) =>
-          receiveStream(stream).then(
+          receiveStream(stream, (offer) => this.downloads.offered(stream, this.from, offer)).then(
             (incoming) => {
+              if (incoming.resume) return incoming.resume()
               stream.accept()
               this.incoming.push(incoming)
             },
@@ -129,9 +166,9 @@ describe('a file', () => {
     await expect(offer.accept()).rejects.toMatchObject({ code: 'timeout' })
   })
 
-  it('can be accepted at any time until the sender’s timeoutMs has elapsed', async () => {
+  it('can be accepted at any time until the sender’s offerTimeoutMs has elapsed', async () => {
     const pair = new Pair()
-    const sending = pair.send(10, { timeoutMs: 300_000 })
+    const sending = pair.send(10, { offerTimeoutMs: 300_000 })
     const offer = await pair.offer()
     await pass(299_000)
     const receiving = drain(offer.stream())
@@ -143,7 +180,7 @@ describe('a file', () => {
     const pair = new Pair()
     const sending = pair.send(1_000_000, { timeoutMs: 5_000 })
     const onProgress = () => Object.assign(pair, { state: 'silent' })
-    const receiving = drain((await pair.offer()).stream({ onProgress }))
+    const receiving = drain((await pair.offer()).stream({ onProgress, timeoutMs: DEFAULT_TIMEOUT_MS }))
     await pass(5_100)
     expect([sending.is, receiving.is]).toEqual(['timeout', 'pending'])
     await pass(DEFAULT_TIMEOUT_MS - 5_000)
@@ -183,26 +220,110 @@ describe('a file', () => {
 
   it('fails at the receiver too if the sender cannot read it', async () => {
     const pair = new Pair()
-    const stream = () => new ReadableStream({ pull: (controller) => controller.error(new Error('deleted')) })
-    const sending = pair.sendBlob(Object.assign(new Blob(['gone']), { stream }))
-    const receiving = drain((await pair.offer()).stream())
+    const file = new Blob(['gone'])
+    const sending = pair.sendBlob(file)
+    await vi.waitFor(() => expect(pair.incoming).toHaveLength(1))
+    Object.assign(file, { slice: () => ({ arrayBuffer: () => Promise.reject(new Error('deleted')) }) })
+    const receiving = outcomeOf((await pair.offer()).accept())
     await pass(100)
     expect([sending.is, receiving.is]).toEqual(['storage-failed', 'reset'])
   })
 
-  it('makes accept() reject with the real cause, which Chromium hides behind "Failed to fetch"', async () => {
-    const { blob } = Response.prototype
-    using _ = vi.spyOn(Response.prototype, 'blob').mockImplementation(function (this: Response) {
-      return blob.call(this).catch(() => Promise.reject(new TypeError('Failed to fetch')))
-    })
+  it('times out on both sides if the receiver is connected, but has stopped reading', async () => {
     const pair = new Pair()
-    pair.send(10)
-    const accepting = (await pair.offer()).accept()
-    pair.bob.abandoned()
-    await expect(accepting).rejects.toMatchObject({
-      code: 'peer-unreachable',
-      hint: expect.stringContaining('do not resume'),
-    })
+    const sending = pair.send(1_000_000)
+    const readable = (await pair.offer()).stream()
+    await pass(DEFAULT_TIMEOUT_MS + 2_000)
+    const receiving = drain(readable)
+    await pass(100)
+    expect([sending.is, receiving.is]).toEqual(['timeout', 'timeout'])
+  })
+
+  it('cannot be accepted after an outage has ended its offer', async () => {
+    const pair = new Pair()
+    const sending = pair.send(10)
+    const offer = await pair.offer()
+    pair.giveUp()
+    await expect(offer.accept()).rejects.toMatchObject({ code: 'peer-unreachable' })
+    await pass(100)
+    expect(sending.is).toBe('peer-unreachable')
+  })
+})
+
+describe('a file that an outage interrupts', () => {
+  const BYTES = Uint8Array.from({ length: 300_000 }, (_, i) => i % 251)
+  const HOUR_MS = 3_600_000
+  /** The network goes silent when the receiver has `fraction` of the file, and the link gives up after `silentMs`. */
+  const interrupt = async ({ fraction = 0.3, silentMs = 50_000, send = {}, receive = {} } = {}) => {
+    const pair = new Pair()
+    const sending = pair.send(BYTES, send)
+    const chunks: Uint8Array[] = []
+    let isCut = false
+    const onProgress = (now: number) => {
+      if (now >= fraction && !isCut) [pair.state, isCut] = ['silent', true]
+    }
+    const readable = (await pair.offer()).stream({ onProgress, ...receive })
+    const receiving = outcomeOf(
+      readable.pipeTo(new WritableStream({ write: (bytes) => void chunks.push(bytes) })),
+    )
+    await pass(silentMs)
+    pair.giveUp()
+    const outcomesAfter = async (state: Pair['state'], ms: number) => {
+      pair.state = state
+      await pass(ms)
+      return [sending.is, receiving.is]
+    }
+    return { pair, outcomesAfter, isIntact: () => Buffer.concat(chunks).equals(BYTES) }
+  }
+
+  it('continues after an hour without a second offer, even if the outage was noticed late', async () => {
+    const { pair, outcomesAfter, isIntact } = await interrupt({ silentMs: 600_000 })
+    expect(await outcomesAfter('reconnecting', HOUR_MS)).toEqual(['pending', 'pending'])
+    expect(await outcomesAfter('up', 5_000)).toEqual(['resolved', 'resolved'])
+    expect([isIntact(), pair.incoming, vi.getTimerCount()]).toEqual([true, [], 0])
+  })
+
+  it('succeeds at the sender if only the confirmation was lost', async () => {
+    const { pair, outcomesAfter, isIntact } = await interrupt({ fraction: 1 })
+    expect((await outcomesAfter('reconnecting', 1_000))[0]).toBe('pending')
+    expect(await outcomesAfter('up', 5_000)).toEqual(['resolved', 'resolved'])
+    expect([isIntact(), pair.incoming]).toEqual([true, []])
+  })
+
+  it('fails on both sides once the peer is known to have left', async () => {
+    const { pair, outcomesAfter } = await interrupt()
+    pair.hasLeft = true
+    expect(await outcomesAfter('reconnecting', 32_000)).toEqual(['peer-unreachable', 'peer-unreachable'])
+  })
+
+  it('fails at an explicit timeoutMs', async () => {
+    const limit = { timeoutMs: 120_000 }
+    const { outcomesAfter } = await interrupt({ send: limit, receive: limit })
+    expect(await outcomesAfter('reconnecting', 69_000)).toEqual(['pending', 'pending'])
+    expect(await outcomesAfter('reconnecting', 3_000)).toEqual(['timeout', 'timeout'])
+  })
+
+  it.each([
+    ['send', ['aborted', 'timeout']],
+    ['receive', ['reset', 'aborted']],
+  ])('fails on both sides if the call to %s it was aborted meanwhile', async (side, outcomes) => {
+    const stop = new AbortController()
+    const { pair, outcomesAfter } = await interrupt({ [side]: { signal: stop.signal } })
+    stop.abort()
+    expect(await outcomesAfter('up', 40_000)).toEqual(outcomes)
+    expect(pair.incoming).toEqual([])
+  })
+
+  it('fails at the receiver when its room closes', async () => {
+    const { pair, outcomesAfter } = await interrupt()
+    pair.downloads.close(new WaypostError('closed', 'the room is closed'), 'room')
+    expect(await outcomesAfter('reconnecting', 1)).toEqual(['pending', 'closed'])
+  })
+
+  it('cannot be continued by another peer that knows the whole offer', async () => {
+    const { pair, outcomesAfter } = await interrupt()
+    pair.from = { id: 'eve', connectionId: 'ada' } as Endpoint
+    expect(await outcomesAfter('up', 5_000)).toEqual(['reset', 'pending'])
   })
 })
 
@@ -254,10 +375,10 @@ describe('a hostile sender', () => {
     const bytes = encodeCbor(values, 'header')
     return Uint8Array.of(bytes.length >> 8, bytes.length & 255, ...bytes)
   }
-  const announce = async (file: unknown, ...chunks: Uint8Array[]) => {
+  const announce = async (file: object, ...chunks: Uint8Array[]) => {
     const pair = new Pair()
     const writer = pair.ada.open('channel').writable.getWriter()
-    await writer.write(header('room', 'files', file))
+    await writer.write(header('room', 'files', { hash: '0'.repeat(64), call: 1, ...file }))
     const offer = await pair.offer()
     for (const chunk of chunks) await writer.write(chunk)
     outcomeOf(writer.close())

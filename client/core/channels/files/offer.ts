@@ -1,0 +1,37 @@
+// The wire format of a file transfer.
+//
+// A file is a channel's stream (../transfers.ts) whose header also holds a `FileOffer`. To accept the file, the receiver writes the
+// offset from which it wants the contents, as CBOR, and closes its half. To decline, it resets the stream with `DECLINED`. When an outage
+// has ended the stream, the sender opens another one with the same offer, and the receiver answers with the number of bytes that it has.
+
+/** The reset code with which a receiver declines a file. */
+export const DECLINED = 1
+/** Files are hashed, and stored while they are incomplete, in parts of this size. */
+export const PART_BYTES = 4 * 1_024 * 1_024
+
+export interface FileOffer {
+  readonly name: string
+  readonly type: string
+  readonly size: number
+  readonly metadata: unknown
+  /** A hash of the contents, in hexadecimal. It keeps an honest sender's files apart, and the receiver does not verify it. */
+  readonly hash: string
+  /** Identifies the call of `sendFile` among those of the sending endpoint. */
+  readonly call: number
+  /** True if this endpoint has accepted the offer before. */
+  readonly isResumed: boolean
+}
+
+/** Throws a RangeError if the value is not an offer. Removes any directory from the file's name. */
+export function parseOffer(value: unknown): FileOffer {
+  const offer = (value ?? {}) as FileOffer
+  const { name, type, size, hash, call } = offer
+  const hasTypes = [name, type, hash].every((text) => typeof text === 'string')
+  if (!hasTypes || !/^[0-9a-f]{64}$/.test(hash) || !isOffset(size) || !isOffset(call))
+    throw new RangeError('the header does not describe a file')
+  return { ...offer, name: name.replace(/^.*[\\/]/s, '') }
+}
+
+export function isOffset(value: unknown, max = Number.MAX_SAFE_INTEGER): value is number {
+  return Number.isSafeInteger(value) && (value as number) >= 0 && (value as number) <= max
+}

@@ -1,0 +1,226 @@
+// Sends files, and resumes them after an interruption. offer.ts describes the wire format, and decision 0051 the reasons.
+//
+// Each recipient has its own `Upload`. When its stream is lost, the upload waits for the same endpoint to return, and continues without
+// involving either application. If a new endpoint of the same peer appears instead, the peer has probably reloaded its page, so that
+// endpoint gets a fresh offer. No other peer is ever offered the file.
+
+import { concat } from '../../../../protocol/core/base/bytes.ts'
+import { toHex } from '../../../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../../../protocol/core/base/errors.ts'
+import { sleep } from '../../../../protocol/core/base/promises.ts'
+import { readStream } from '../../../../protocol/core/base/read-stream.ts'
+import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
+import type { FileResult, RoomFileOptions, To } from '../../api.ts'
+import { nowMs, TIMER_MAX_MS } from '../../base/clock.ts'
+import { report } from '../../base/listeners.ts'
+import { checkDuration, checkOptions } from '../../base/options.ts'
+import { contactOf, type Endpoint } from '../../base/types.ts'
+import { type PeerStream, TIMED_OUT } from '../../streams/stream.ts'
+import { tryDecodeCbor } from '../messages.ts'
+import { begin, checkSignal, endpointOf, type Owner } from '../transfers.ts'
+import { DECLINED, type FileOffer, isOffset, PART_BYTES } from './offer.ts'
+import { explainReset, leftError, patiently, stalledError, TICK_MS } from './patience.ts'
+
+/** The size of one write, and so the step in which progress is reported. */
+const WRITE_BYTES = 64 * 1_024
+/** An answer is one number. */
+const ANSWER_BYTES_MAX = 9
+/** After an outage, the receiver may list us later than we list it. This many refusals in a row mean that it does not want us. */
+const REFUSALS_MAX = 30
+
+const OPTIONS = ['to', 'metadata', 'timeoutMs', 'offerTimeoutMs', 'signal', 'onProgress', 'onResult']
+
+let calls = 0
+
+/** What the uploads of one call share. */
+interface Call {
+  readonly owner: Owner
+  readonly channel: string
+  readonly file: Blob
+  readonly offer: Omit<FileOffer, 'isResumed'>
+  readonly options: RoomFileOptions
+  /** The connection ids of the endpoints that cannot be a recipient's reloaded page, because they are old or have had their offer. */
+  readonly known: Set<string>
+}
+
+/** Sends a file to one peer, or to everyone in the room. In the second case, it resolves with a result for each of them. */
+export async function sendFile(
+  owner: Owner,
+  channel: string,
+  file: Blob,
+  options: RoomFileOptions & { readonly to?: To } = {},
+): Promise<FileResult[] | undefined> {
+  checkOptions('sendFile', options, OPTIONS)
+  checkDuration('sendFile: offerTimeoutMs', options.offerTimeoutMs, TIMER_MAX_MS)
+  if (!(file instanceof Blob)) throw new TypeError('sendFile: the file must be a File or a Blob')
+  const { to, metadata, signal, onProgress, onResult } = options
+  const endpoints = to === undefined ? owner.audience() : [endpointOf(owner, to)]
+  owner.checkRight(endpoints[0])
+  const { name = 'file', type, size } = file as File
+  const offer = { name, type, size, metadata, call: ++calls, hash: await hashOf(file, signal) }
+  const call: Call = { owner, channel, file, offer, options, known: new Set() }
+  /** The progress of each recipient that has accepted the file and has not failed. */
+  const fractions = new Map<Endpoint, number>()
+  const sendTo = async (endpoint: Endpoint): Promise<FileResult> => {
+    const upload = new Upload(call, endpoint, (fraction) => {
+      fractions.set(endpoint, fraction)
+      onProgress?.([...fractions.values()].reduce((sum, each) => sum + each, 0) / fractions.size)
+    })
+    const recipient = { ...contactOf(endpoint), connectionId: endpoint.connectionId }
+    const error = await upload.run().catch((error: unknown) => {
+      fractions.delete(endpoint)
+      if (!(error instanceof WaypostError) || /aborted|closed|too-large/.test(error.code)) throw error
+      return error
+    })
+    const result: FileResult = { to: recipient, state: error ? 'failed' : 'received', error }
+    Promise.resolve(result).then(onResult).catch(report)
+    return result
+  }
+  const results = await Promise.all(endpoints.map(sendTo))
+  if (to === undefined) return results
+  if (results[0]?.error) throw results[0].error
+  return undefined
+}
+
+class Upload {
+  readonly #call: Call
+  readonly #onProgress: (fraction: number) => void
+  #endpoint: Endpoint
+  #stream!: PeerStream
+  #progressAtMs = 0
+
+  constructor(call: Call, endpoint: Endpoint, onProgress: (fraction: number) => void) {
+    this.#call = call
+    this.#endpoint = endpoint
+    this.#onProgress = onProgress
+  }
+
+  async run(): Promise<undefined> {
+    const { owner, options } = this.#call
+    let offset = await this.#offer(endpointOf(owner, this.#endpoint), false, options.timeoutMs)
+    for (;;) {
+      try {
+        return await this.#send(offset)
+      } catch (error) {
+        giveUp(this.#stream, error)
+        if ((error as WaypostError).code !== 'peer-unreachable') throw explainReset(error, 'receiver')
+      }
+      offset = await this.#resume()
+    }
+  }
+
+  /** Resolves to the offset from which the endpoint wants the file. */
+  async #offer(endpoint: Endpoint, isResumed: boolean, timeoutMs: number | undefined): Promise<number> {
+    const { owner, channel, offer, options, known } = this.#call
+    const limits = { signal: options.signal, timeoutMs: options.offerTimeoutMs ?? timeoutMs }
+    const stream = await begin(owner, endpoint, [channel, { ...offer, isResumed }], limits)
+    stream.hasWriteTimeout = false
+    if (this.#stream === undefined)
+      for (const { connectionId } of stream.remote.siblings()) known.add(connectionId)
+    try {
+      const answer = readOffset(stream, offer.size)
+      const offset = await (isResumed
+        ? patiently(answer, () => stream, 'receiver', timeoutMs)
+        : stream.watch(answer, 'the receiver did not answer the offer of the file'))
+      this.#endpoint = endpoint
+      this.#stream = stream
+      return offset
+    } catch (error) {
+      giveUp(stream, error)
+      const { code, cause } = error as WaypostError
+      if (code !== 'reset' || cause !== DECLINED) throw explainReset(error, 'receiver')
+      throw new WaypostError('declined', 'the receiver declined the file', { hint: 'It called `decline()`.' })
+    }
+  }
+
+  async #send(offset: number): Promise<undefined> {
+    const { file, options } = this.#call
+    const writer = this.#stream.writable.getWriter()
+    const wait = (step: Promise<unknown>) =>
+      patiently(step, () => this.#stream, 'receiver', options.timeoutMs)
+    for (let at = offset; at < file.size; at += PART_BYTES) {
+      const part = await readPart(file, at)
+      for (let start = 0; start < part.length; start += WRITE_BYTES) {
+        this.#progressAtMs = nowMs()
+        this.#onProgress((at + start) / file.size)
+        await wait(writer.write(part.subarray(start, start + WRITE_BYTES)))
+      }
+    }
+    this.#progressAtMs = nowMs()
+    // If the stream has already failed, `close()` rejects with a TypeError, whereas `closed` rejects with the real cause.
+    await wait(Promise.all([writer.closed, writer.close()]))
+    this.#onProgress(1)
+    return undefined
+  }
+
+  /** Waits until the receiver, or its reloaded page, has answered a new offer. */
+  async #resume(): Promise<number> {
+    const { options, known } = this.#call
+    const { remote } = this.#stream
+    for (let goneMs = 0, refusals = 0; goneMs < RECONNECT_GRACE_MS; await sleep(TICK_MS)) {
+      checkSignal(options.signal)
+      const remainingMs = options.timeoutMs && this.#progressAtMs + options.timeoutMs - nowMs()
+      if (remainingMs !== undefined && remainingMs <= 0) throw stalledError(options.timeoutMs as number)
+      goneMs = remote.hasLeft() ? goneMs + TICK_MS : 0
+      const isBack = this.#isInRoom(this.#endpoint)
+      const isNew = (other: Endpoint) => !known.has(other.connectionId) && this.#isInRoom(other)
+      const endpoint = isBack ? this.#endpoint : remote.siblings().findLast(isNew)
+      if (endpoint === undefined) continue
+      known.add(endpoint.connectionId)
+      try {
+        return await this.#offer(endpoint, isBack, remainingMs)
+      } catch (error) {
+        const { code, cause } = error as WaypostError
+        // An unanswered offer may have gone to another tab, while the receiver is merely offline.
+        if (code === 'timeout' && !isBack && !remote.hasLeft()) continue
+        if (code !== 'peer-unreachable' && (cause !== 'not-a-member' || ++refusals > REFUSALS_MAX))
+          throw error
+        if (!isBack) known.delete(endpoint.connectionId)
+      }
+    }
+    throw leftError('receiver')
+  }
+
+  /** Throws if the room or the client is closed. */
+  #isInRoom(endpoint: Endpoint): boolean {
+    try {
+      return this.#call.owner.endpointOf(endpoint).connectionId === endpoint.connectionId
+    } catch (error) {
+      if ((error as WaypostError).code === 'peer-unreachable') return false
+      throw error
+    }
+  }
+}
+
+/** Tells the receiver, which would otherwise keep waiting. This has no effect on a stream that has already failed. */
+function giveUp(stream: PeerStream, error: unknown): void {
+  stream.breakOff(error as WaypostError, (error as WaypostError).code === 'timeout' ? TIMED_OUT : 0)
+}
+
+async function readOffset(stream: PeerStream, size: number): Promise<number> {
+  const [offset] = tryDecodeCbor((await readStream(stream.readable, ANSWER_BYTES_MAX)) ?? new Uint8Array())
+  if (isOffset(offset, size)) return offset
+  throw new WaypostError('unverified', 'the receiver asked for a position outside the file')
+}
+
+/** Hashes the whole file, because a name, a size and a date do not prove that two files are the same. WebCrypto cannot hash a stream. */
+async function hashOf(file: Blob, signal: AbortSignal | undefined): Promise<string> {
+  const sha256 = async (bytes: Uint8Array<ArrayBuffer>) =>
+    new Uint8Array(await crypto.subtle.digest('SHA-256', bytes))
+  const hashes: Uint8Array[] = []
+  for (let at = 0; at < file.size; at += PART_BYTES) {
+    checkSignal(signal)
+    hashes.push(await sha256(await readPart(file, at)))
+  }
+  return toHex(await sha256(concat(hashes)))
+}
+
+/** A file that has changed on disk can no longer be read, so its contents always match the hash. */
+async function readPart(file: Blob, at: number): Promise<Uint8Array<ArrayBuffer>> {
+  try {
+    return new Uint8Array(await file.slice(at, at + PART_BYTES).arrayBuffer())
+  } catch (cause) {
+    const hint = 'It may have been changed or deleted. `cause` has the details.'
+    throw new WaypostError('storage-failed', 'the file could not be read', { cause, hint })
+  }
+}
