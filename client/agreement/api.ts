@@ -1,7 +1,7 @@
 // The public types of `waypost/agreement`.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { CallOptions, Handle, HandleEvents, PeerId } from '../core/index.ts'
+import type { CallOptions, Handle, HandleEvents, On, PeerId } from '../core/index.ts'
 
 /** Members are given by peer id or, on a closed edge, by the id of a user who has connected before. */
 export type MemberList = readonly (PeerId | { readonly userId: string })[]
@@ -19,7 +19,8 @@ export interface AgreementOptions<Value = unknown> extends CallOptions {
   readonly members?: MemberList
   /**
    * Decides whether we vote for another member's proposal, for example by asking the user. By default we
-   * approve everything except changes to a network's `supernodes`. Any answer other than `true` is a final no.
+   * approve everything except changes to a network's `supernodes`. If several open handles have this option, all must approve. Once the
+   * last of them has closed, we abstain until another one opens. Any answer other than `true` is a final no.
    */
   approve?(proposal: OpenProposal<Value | readonly PeerId[]>): boolean | Promise<boolean>
 }
@@ -28,7 +29,7 @@ export interface AgreementOptions<Value = unknown> extends CallOptions {
  * While too few members are reachable for a quorum, the agreement is halted, and `error` has the code `too-few-peers`. Existing decisions
  * stay readable.
  */
-export interface Agreement<Value = unknown> extends Handle<AgreementEvents<Value>> {
+export interface Agreement<Value = unknown> extends Handle {
   /** The hash of the founding record. Pass it to `verifyDecision` to check a proof. */
   readonly id: string
   /** The peers that vote. */
@@ -58,6 +59,7 @@ export interface Agreement<Value = unknown> extends Handle<AgreementEvents<Value
   updateMembers(members: MemberList, options?: CallOptions): Promise<Decision<readonly PeerId[]>>
   /** Returns the newest decision for a key. */
   get(key: string): Decision<Value> | undefined
+  readonly on: On<AgreementEvents<Value>>
 }
 
 export interface AgreementEvents<Value = unknown> extends HandleEvents {

@@ -6,21 +6,12 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { roomPasswordKey } from '../../protocol/core/crypto/room-password.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { configure } from '../connections/index.ts'
-import {
-  accessOf,
-  checkOptions,
-  type FeatureHost,
-  hostOf,
-  oncePerMicrotask,
-  openSuite,
-  type Room,
-  type Waypost,
-  within,
-} from '../core/index.ts'
-import type { Agreement, AgreementOptions, VerifiedDecision } from './api.ts'
+import { accessOf, checkOptions, type FeatureHost, hostOf, oncePerMicrotask, openSuite, type Room, type Waypost, type Handle, openHandle, type RoomAccess } from '../core/index.ts'
+import type { Agreement, AgreementOptions, VerifiedDecision, AgreementEvents } from './api.ts'
 import { checkMembers } from './members.ts'
 import { OpenAgreement, type Scope } from './open-agreement.ts'
 import { isPeerList, proposalOf, timeoutError } from './proposals.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 
 export type {
   Agreement,
@@ -33,10 +24,10 @@ export type {
   VerifiedDecision,
 } from './api.ts'
 
-type AnyRoom = Pick<Room, 'name' | 'state' | 'on'>
+type AnyRoom = Pick<Room, 'name' | keyof Handle>
 
-/** The open agreements of each client, by room. */
-const clients = new WeakMap<FeatureHost, Map<string, OpenAgreement>>()
+/** The open agreements of each client. */
+const clients = new WeakMap<FeatureHost, Set<OpenAgreement>>()
 
 /**
  * Opens a room's agreement, founding it if the room has none. If you pass the client instead of a room, this function opens the
@@ -60,39 +51,43 @@ export async function openAgreement<Value = unknown>(
   const room = isClient ? undefined : (of as AnyRoom)
   const access = isClient ? undefined : accessOf(of as AnyRoom, 'openAgreement')
   const host = hostOf(access?.waypost ?? of, 'agreement')
-  const tag = room && access?.password !== undefined ? await tagOf(host, room.name, access.password) : ''
-  host.signal.throwIfAborted()
-  if (room?.state === 'closed') throw new WaypostError('closed', `the room '${room.name}' is closed`)
-  const open = agreementsOf(host)
   const name = room?.name ?? NETWORK_ROOM
-  if (open.has(name))
-    throw new RangeError(`openAgreement: the agreement of '${name}' is already open; close it first`)
-  const scope =
-    room === undefined
-      ? networkScope(of as Waypost, host)
-      : roomScope(room, (error) => void agreement.close(error))
-  // In a large room we have no link to most members, so link events alone would not tell us when they join or leave.
-  const stops = (['join', 'leave'] as const).map((event) => room?.on(event, () => agreement.updateState()))
-  const release = () => {
-    for (const stop of stops) stop?.()
-    open.delete(name)
-    scope.release()
-  }
-  const agreement = new OpenAgreement(host, { ...scope, tag, release }, options as AgreementOptions)
-  open.set(name, agreement)
-  try {
-    const what = 'opening the agreement'
-    const late = () => {
-      const cause = agreement.edge.cause as Error | undefined
-      return timeoutError(what, options, cause?.message ?? 'A long history needs a larger `timeoutMs`.')
-    }
-    return (await within(what, { ...options, closed: host.signal, late }, () =>
-      agreement.start(),
-    )) as Agreement<Value>
-  } catch (error) {
-    await agreement.close()
-    throw error
-  }
+  return openHandle<AgreementEvents, OpenAgreement, Omit<Agreement, keyof Handle>>(host, {
+    title: `the agreement of '${name}'`,
+    key: name,
+    events: ['decision', 'problem'],
+    limits: options,
+    parent: room,
+    create: async (resource) => {
+      const tag = access?.password === undefined ? '' : await tagOf(host, name, access.password)
+      resource.closed.throwIfAborted()
+      const scope = access === undefined ? networkScope(of as Waypost, host) : roomScope(access)
+      const agreement = new OpenAgreement(host, { ...scope, tag }, options as AgreementOptions, resource)
+      agreementsOf(host).add(agreement)
+      resource.closed.addEventListener('abort', () => agreementsOf(host).delete(agreement))
+      resource.timeoutError = (timeoutMs = DEFAULT_TIMEOUT_MS) => {
+        const cause = agreement.edge.cause as Error | undefined
+        return timeoutError(
+          'opening the agreement',
+          { timeoutMs },
+          cause?.message ?? 'A long history needs a larger `timeoutMs`.',
+        )
+      }
+      return agreement.start()
+    },
+    api: async (agreement, handle) => {
+      // In a large room we have no link to most members, so link events alone would not tell us when they join or leave.
+      if (room)
+        for (const event of ['join', 'leave'] as const)
+          handle.own(room.on(event, () => agreement.updateState()))
+      agreement.updateState()
+      return handle.guard(await agreement.api(options as AgreementOptions, handle), {
+        propose: 2,
+        updateMembers: 1,
+        moveVoteHere: 0,
+      })
+    },
+  }) as Promise<Agreement<Value>>
 }
 
 /**
@@ -124,18 +119,16 @@ async function tagOf({ suite, network }: FeatureHost, room: string, password: st
   return passwordTag(suite.hash, key)
 }
 
-function roomScope(room: AnyRoom, closed: (error?: WaypostError) => void): Omit<Scope, 'tag'> {
-  const access = accessOf(room, 'openAgreement')
+function roomScope(access: RoomAccess): Omit<Scope, 'tag'> {
   return {
     waypost: access.waypost,
-    name: room.name,
+    name: access.name,
     endpoints: () => access.members,
     requireSend: access.requireSend,
     enforce({ key }, ledger) {
       if (key.startsWith('ban/'))
         access.exclude(({ id, access }) => ledger.isBanned(id) || ledger.isBanned(access?.userId ?? id))
     },
-    release: room.on('state', (state, error) => state === 'closed' && closed(error)),
   }
 }
 
@@ -159,14 +152,13 @@ function networkScope(waypost: Waypost, host: FeatureHost): Omit<Scope, 'tag'> {
   }
 }
 
-function agreementsOf(host: FeatureHost): Map<string, OpenAgreement> {
+function agreementsOf(host: FeatureHost): Set<OpenAgreement> {
   const known = clients.get(host)
   if (known !== undefined) return known
-  const open = new Map<string, OpenAgreement>()
-  const forEach = (act: (agreement: OpenAgreement) => void) => [...open.values()].forEach(act)
+  const open = new Set<OpenAgreement>()
+  const forEach = (act: (agreement: OpenAgreement) => void) => [...open].forEach(act)
   clients.set(host, open)
   host.onMessage((from, bytes) => forEach((agreement) => agreement.receive(from, bytes)))
   host.links.onChange(oncePerMicrotask(() => forEach((agreement) => agreement.updateState())))
-  host.onClose(() => Promise.all([...open.values()].map((agreement) => agreement.close())))
   return open
 }

@@ -2,13 +2,7 @@
 // API on top of the member machine.
 
 import { isSignedFor, roomHash, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
-import {
-  decodeVertex,
-  EDGE_FRAME,
-  encodeMessage,
-  idBytes,
-  type Welcome,
-} from '../../protocol/agreement/crypto/wire.ts'
+import { decodeVertex, EDGE_FRAME, encodeMessage, idBytes, type Welcome } from '../../protocol/agreement/crypto/wire.ts'
 import type { Ledger } from '../../protocol/agreement/ledger.ts'
 import { AGREEMENT_PING_MS } from '../../protocol/agreement/limits.ts'
 import { agreementObjectName, NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
@@ -20,15 +14,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED, FRAME, REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
-import {
-  type CallOptions,
-  checkOptions,
-  type Endpoint,
-  type FeatureHost,
-  type FeatureSocket,
-  Listeners,
-  type Waypost,
-} from '../core/index.ts'
+import { type CallOptions, checkOptions, type Endpoint, type FeatureHost, type FeatureSocket, type Waypost, type Handle, type OpenHandle, type Resource } from '../core/index.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, Decision } from './api.ts'
 import { Member, type Report } from './member.ts'
 import { checkMembers, idsOf, isThisDevice, listOf } from './members.ts'
@@ -49,7 +35,7 @@ export interface Scope {
   /** Applies a new decision. In a room, the client hides banned peers, and in a network, it adopts the new list of supernodes. */
   enforce(decision: Decision, ledger: Ledger): void
   /** Called when the agreement has closed. */
-  release(): void
+  release?(): void
 }
 
 export class OpenAgreement {
@@ -57,19 +43,23 @@ export class OpenAgreement {
   readonly #host: FeatureHost
   readonly #scope: Scope
   readonly #options: AgreementOptions
-  readonly #opening = Promise.withResolvers<Agreement>()
-  readonly #listeners = new Listeners<AgreementEvents>('agreement', ['decision', 'state', 'problem'])
+  readonly #opening = Promise.withResolvers<OpenAgreement>()
+  readonly #resource: Resource<AgreementEvents>
   readonly #newest = new Map<string, Decision>()
   /** Undefined until we have the founding record. */
   #parts: { readonly member: Member; readonly proposals: Proposals } | undefined
   #frames: Promise<unknown> = Promise.resolve()
-  #state: Agreement['state'] = 'connecting'
-  #error: WaypostError | undefined
   #isConnected = false
   #isFull = false
-  #closing: Promise<void> | undefined
 
-  constructor(host: FeatureHost, scope: Scope, options: AgreementOptions) {
+  constructor(
+    host: FeatureHost,
+    scope: Scope,
+    options: AgreementOptions,
+    resource: Resource<AgreementEvents>,
+  ) {
+    this.#resource = resource
+    resource.onEnd = () => this.#stop()
     this.#host = host
     this.#scope = scope
     this.#options = options
@@ -78,12 +68,12 @@ export class OpenAgreement {
       room: scope.name,
       received: (bytes) => this.#fromEdge(bytes),
       lost: () => this.#enqueue(() => this.#setConnected(false)),
-      ended: (error) => void this.close(error),
+      ended: (error) => void this.#resource.end(error),
     })
   }
 
   /** Resolves once all decisions stored at the edge have been verified. */
-  start(): Promise<Agreement> {
+  start(): Promise<OpenAgreement> {
     this.edge.start()
     return this.#opening.promise
   }
@@ -102,7 +92,7 @@ export class OpenAgreement {
 
   updateState(): void {
     const member = this.#parts?.member
-    if (member === undefined || this.#state === 'closed') return
+    if (member === undefined || this.#isClosed) return
     const { epoch } = member.machine.ledger
     const reached = this.#voters.filter(
       (endpoint) => this.#isConnected || this.#host.links.of(endpoint)?.isReachable,
@@ -116,29 +106,22 @@ export class OpenAgreement {
       [...present].filter((peer) => member.signers.has(peer)).length >= epoch.signaturesFor('commit')
     const isCutOff = epoch.isLarge && !this.#isConnected
     const error = isCutOff || !hasQuorum ? haltedError(member, isCutOff) : undefined
-    this.#setState(
+    this.#resource.setState(
       this.#isConnected ? 'connected' : 'reconnecting',
-      error?.message === this.#error?.message ? this.#error : error,
+      error?.message === this.#resource.error?.message ? this.#resource.error : error,
     )
   }
 
-  close(error?: WaypostError): Promise<void> {
-    if (this.#state === 'closed') return this.#closing ?? Promise.resolve()
-    const reason = error ?? new WaypostError('closed', 'the agreement is closed', { hint: 'Open it again.' })
-    this.#closing = this.#parts?.member.close() ?? Promise.resolve()
-    this.#scope.release()
-    this.#setState('closed', error)
+  #stop(): Promise<void> | undefined {
+    const closing = this.#parts?.member.close()
+    this.#scope.release?.()
     this.edge.close()
-    this.#parts?.proposals.close(reason)
-    this.#opening.reject(reason)
-    return this.#closing
+    this.#parts?.proposals.close(this.#resource.closed.reason)
+    return closing
   }
 
-  #setState(state: Agreement['state'], error?: WaypostError): void {
-    if (state === this.#state && error === this.#error) return
-    this.#error = error
-    this.#state = state
-    this.#listeners.emit('state', state, error)
+  get #isClosed(): boolean {
+    return this.#resource.closed.aborted
   }
 
   #setConnected(isConnected: boolean): void {
@@ -150,14 +133,14 @@ export class OpenAgreement {
   /** Handles the socket's events strictly in order, even though checking a welcome is asynchronous. */
   #enqueue(task: () => unknown): void {
     this.#frames = this.#frames
-      .then(() => this.#state !== 'closed' && task())
-      .catch((error) => this.close(error))
+      .then(() => !this.#isClosed && task())
+      .catch((error) => this.#resource.end(error))
   }
 
   #fromEdge(bytes: Uint8Array): void {
     // Reconnecting after this refusal is pointless, because we would just resend the refused proposal.
     if (bytes[0] === FRAME.refusal && bytes[1] === REFUSAL.quota)
-      return void this.close(
+      return void this.#resource.end(
         new WaypostError('quota', 'the edge cannot store the agreement, because a quota is used up'),
       )
     const frame = tryDecode(EDGE_FRAME, bytes)
@@ -191,35 +174,35 @@ export class OpenAgreement {
     const isExpected =
       founding?.key === 'founding' &&
       founding.id === (expected ?? founding.id) &&
-      (await this.#hasFirstMembers(founding))
+      (await this.#hasFirstMembers(founding, this.#options))
     if (
       isExpected &&
       isOfNetwork === (this.#scope.name === NETWORK_ROOM) &&
       (await isSignedFor(suite, room, founding))
     ) {
-      if (this.#state !== 'closed') this.#parts ??= this.#begin(founding)
+      if (!this.#isClosed) this.#parts ??= this.#begin(founding)
       return this.#setConnected(true)
     }
-    const error = new WaypostError(
-      'unverified',
-      `the edge has ${founding ? 'a different' : 'no'} agreement for '${this.#scope.name}'`,
-      {
-        hint: 'Check `id` and `members`. If they are correct, a stranger founded the agreement first, it was deleted, or the edge is misbehaving.',
-      },
-    )
+    const error = this.#unexpectedError(founding ? 'a different' : 'no')
     if (this.#parts === undefined) throw error
     this.#setConnected(false)
-    this.#listeners.emit('problem', error, [])
+    this.#resource.emit('problem', error, [])
+  }
+
+  #unexpectedError(found: string): WaypostError {
+    return new WaypostError('unverified', `the edge has ${found} agreement for '${this.#scope.name}'`, {
+      hint: 'Check `id` and `members`. If they are correct, a stranger founded the agreement first, it was deleted, or the edge is misbehaving.',
+    })
   }
 
   /**
    * Checks that the agreement was founded with the expected members. If a stranger had founded the agreement as its only member, that
    * stranger could still forge proofs after adding the expected members.
    */
-  async #hasFirstMembers({ value }: Vertex): Promise<boolean> {
-    if (this.#options.members === undefined) return true
+  async #hasFirstMembers({ value }: Vertex, { members }: AgreementOptions): Promise<boolean> {
+    if (members === undefined) return true
     const first = (value as string[]).slice(1)
-    const expected = await idsOf(this.#scope.waypost, this.#options.members)
+    const expected = await idsOf(this.#scope.waypost, members)
     const found = new Set(expected.map((ids) => ids.find((id) => first.includes(id))))
     return !found.has(undefined) && found.size === first.length
   }
@@ -236,12 +219,12 @@ export class OpenAgreement {
             .send(to, concat([prefix, bytes]), { priority: 'high', mayHandshake: true })
             .catch(() => {})
       },
-      report: (report) => this.#state !== 'closed' && this.#report(member, proposals, report),
+      report: (report) => !this.#isClosed && this.#report(member, proposals, report),
       isThisDevice: (device) => isThisDevice(this.#scope.waypost, device),
       failed: (cause) =>
-        void this.close(new WaypostError('storage-failed', 'a vote could not be stored', { cause })),
+        void this.#resource.end(new WaypostError('storage-failed', 'a vote could not be stored', { cause })),
     })
-    const proposals = new Proposals(this.#host, member, this.#options.approve)
+    const proposals = new Proposals(this.#host, member)
     return { member, proposals }
   }
 
@@ -251,22 +234,20 @@ export class OpenAgreement {
       case 'requestApproval':
         return void proposals.requestApproval(report.vertex)
       case 'withdraw':
-        return void proposals.withdraw(report.vertex).catch((error) => this.close(error))
+        return void proposals.withdraw(report.vertex).catch((error) => this.#resource.end(error))
       case 'closed':
         return proposals.refused(report.vertex, report.objection)
       case 'head':
-        if (report.isFull && !this.#isFull) this.#listeners.emit('problem', fullError(), [])
+        if (report.isFull && !this.#isFull) this.#resource.emit('problem', fullError(), [])
         this.#isFull = report.isFull
         this.updateState()
-        return report.number <= ledger.number
-          ? this.#opening.resolve(this.#api(member, proposals))
-          : undefined
+        return report.number <= ledger.number ? this.#opening.resolve(this) : undefined
       case 'accuse': {
         const problem = `the edge signed two offers for decision ${report.offers[0].number}`
         const error = new WaypostError('unverified', problem, {
           hint: 'Decisions are still safe. Report this to the operator of the edge.',
         })
-        return void this.#listeners.emit('problem', error, report.offers.map(encodeMessage))
+        return void this.#resource.emit('problem', error, report.offers.map(encodeMessage))
       }
       case 'decided': {
         const decision = decisionOf(ledger.founding, decisions, report.certificate)
@@ -275,15 +256,21 @@ export class OpenAgreement {
         this.#scope.enforce(decision, ledger)
         this.updateState()
         proposals.decided(decision)
-        this.#listeners.emit('decision', decision)
+        this.#resource.emit('decision', decision)
       }
     }
   }
 
-  #api(member: Member, proposals: Proposals): Agreement {
+  /** Returns the methods of one handle. Throws unless this is the agreement that the caller expects. */
+  api(
+    { id, members, approve }: AgreementOptions,
+    handle: OpenHandle<AgreementEvents>,
+  ): Promise<Omit<Agreement, keyof Handle>> {
+    const { member, proposals } = this.#parts as { member: Member; proposals: Proposals }
     const { ledger } = member.machine
-    const open = this
-    const close = () => this.close()
+    if ((options.id ?? ledger.founding.id) !== ledger.founding.id || !(await this.#hasFirstMembers(ledger.founding, options)))
+      throw this.#unexpectedError('a different')
+    proposals.addHandle(handle, options.approve)
     const propose = (what: string, content: Content, callOptions: CallOptions = {}) => {
       checkOptions(what, callOptions, ['timeoutMs', 'signal'])
       this.#scope.requireSend?.()
@@ -291,12 +278,6 @@ export class OpenAgreement {
     }
     return {
       id: ledger.founding.id,
-      get state() {
-        return open.#state
-      },
-      get error() {
-        return open.#error
-      },
       get members() {
         return ledger.epoch.members.filter((peer) => !ledger.isOfNetwork || peer !== ledger.edge)
       },
@@ -324,9 +305,6 @@ export class OpenAgreement {
           await propose('moveVoteHere', { key: `device/${id}`, value: connectionId }, callOptions)
       },
       get: (key) => this.#newest.get(key),
-      on: (event, listener) => this.#listeners.add(event, listener),
-      close,
-      [Symbol.asyncDispose]: close,
     }
   }
 }

@@ -10,7 +10,7 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
-import { type CallOptions, type FeatureHost, Listeners, within } from '../core/index.ts'
+import { type CallOptions, type FeatureHost, Listeners, within, type OpenHandle, oncePerMicrotask } from '../core/index.ts'
 import type { AgreementOptions, Decision, Proposal } from './api.ts'
 import type { Member } from './member.ts'
 
@@ -100,7 +100,7 @@ function errorOf(objection: Objection | undefined, key: string): Error {
 export class Proposals {
   readonly #host: FeatureHost
   readonly #member: Member
-  /** The application's `approve` function. If it throws, the error is reported just as if an event listener had thrown it. */
+  /** The `approve` functions of the open handles. If one throws, the error is reported just as if an event listener had thrown it. */
   readonly #approver = new Listeners<{ approve: Required<AgreementOptions>['approve'] }>('agreement', [
     'approve',
   ])
@@ -108,15 +108,36 @@ export class Proposals {
   readonly #waiting = new Map<string, PromiseWithResolvers<Decision>>()
   readonly #approvalRequests = new Map<string, AbortController>()
   readonly #withdrawn = new WeakSet<Vertex>()
+  readonly #unanswered = new Set<Vertex>()
+  /** Undefined until the first handle has opened. No question is answered before that. */
+  #approvesByDefault: boolean | undefined
   #count = 0
   readonly #closing = new AbortController()
 
-  constructor(host: FeatureHost, member: Member, approve: AgreementOptions['approve']) {
+  constructor(host: FeatureHost, member: Member) {
     this.#host = host
     this.#member = member
-    // Supernodes need explicit approval, or a single member could change the topology of the whole network.
-    this.#approver.add('approve', approve ?? (({ key }) => !this.#namesSupernodes(key)))
   }
+
+  /**
+   * Adds a handle's `approve` function until the handle closes. Once there has been such a function, we abstain while there is none, so that
+   * closing a dialog's handle does not approve everything.
+   */
+  addHandle(handle: Pick<OpenHandle, 'own'>, approve: AgreementOptions['approve']): void {
+    if (approve !== undefined || this.#approvesByDefault === undefined) this.#askAgain()
+    this.#approvesByDefault = approve === undefined && this.#approvesByDefault !== false
+    if (approve === undefined) return
+    handle.own(this.#approver.add('approve', (proposal) => approve(proposal)))
+    handle.own(this.#askAgain)
+  }
+
+  readonly #askAgain = oncePerMicrotask(() => {
+    for (const vertex of [...this.#unanswered]) {
+      this.#approvalRequests.get(vertex.id)?.abort()
+      this.#approvalRequests.delete(vertex.id)
+      void this.requestApproval(vertex)
+    }
+  })
 
   async propose(content: Content, callOptions: CallOptions): Promise<Decision> {
     const { key, value } = content
@@ -164,12 +185,15 @@ export class Proposals {
       if (this.#approvalRequests.has(vertex.id)) return
       const request = new AbortController()
       this.#approvalRequests.set(vertex.id, request)
-      const [answer] = this.#approver.emit('approve', {
-        ...proposalOf(vertex),
-        signal: request.signal,
-      } as never)
-      isApproved = (await answer) === true
-      if (request.signal.aborted) return
+      this.#unanswered.add(vertex)
+      request.signal.addEventListener('abort', () => this.#unanswered.delete(vertex))
+      // Supernodes need explicit approval, or a single member could change the topology of the whole network.
+      const answers = this.#approvesByDefault
+        ? [!this.#namesSupernodes(vertex.key)]
+        : this.#approver.emit('approve', { ...proposalOf(vertex), signal: request.signal } as never)
+      isApproved = (await Promise.all(answers)).every((answer) => answer === true)
+      if (request.signal.aborted || answers.length === 0) return
+      this.#unanswered.delete(vertex)
     }
     this.#member.dispatch({ kind: isApproved ? 'approved' : 'refused', vertex: vertex.id })
   }

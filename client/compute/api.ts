@@ -1,8 +1,8 @@
 // The types of `waypost/compute`.
 
-import type { CallOptions, Closable, Contact, On, Transfer } from '../core/index.ts'
+import type { CallOptions, Contact, Handle, HandleEvents, On, Transfer } from '../core/index.ts'
 
-export interface ComputeOptions {
+export interface ComputeOptions extends CallOptions {
   /**
    * Starts a Web Worker whose script calls `serve`. Without it, this page runs no tasks itself, but can still
    * distribute them to peers.
@@ -12,7 +12,7 @@ export interface ComputeOptions {
   readonly workers?: number
 }
 
-export interface Compute extends Closable {
+export interface Compute extends Handle {
   /** The other peers in the room that have opened compute. */
   readonly peers: readonly ComputePeer[]
   /**
@@ -103,7 +103,7 @@ export interface ResultInfo {
   readonly from: ComputePeer | undefined
 }
 
-export interface ComputeEvents {
+export interface ComputeEvents extends HandleEvents {
   /** Emitted just before a call of `average` resolves. */
   round(round: Round): void
   /** Emitted when a peer has opened or closed compute. */

@@ -6,7 +6,7 @@ import type { AveragingEffect, AveragingInput, Vector } from '../../protocol/com
 import { ATTEMPTS_MAX, DATA_BYTES_MAX } from '../../protocol/compute/limits.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { checkOptions, type FeatureHost, type Listeners, MachineRunner, within } from '../core/index.ts'
+import { checkOptions, type FeatureHost, MachineRunner, type Resource, within } from '../core/index.ts'
 import type { AverageOptions, ComputeEvents } from './api.ts'
 import { hashOf, vectorOf } from './calls.ts'
 import type { Peers } from './peers.ts'
@@ -14,12 +14,12 @@ import type { Peers } from './peers.ts'
 export class Averages {
   readonly #host: FeatureHost
   readonly #peers: Peers
-  readonly #listeners: Listeners<ComputeEvents>
+  readonly #listeners: Resource<ComputeEvents>
   readonly #runner: MachineRunner<AveragingInput, AveragingEffect>
   /** The calls in progress, keyed by tag. */
   readonly #calls = new Map<string, PromiseWithResolvers<Vector> & { readonly name: string }>()
 
-  constructor(host: FeatureHost, peers: Peers, listeners: Listeners<ComputeEvents>) {
+  constructor(host: FeatureHost, peers: Peers, listeners: Resource<ComputeEvents>) {
     this.#host = host
     this.#peers = peers
     this.#listeners = listeners

@@ -17,7 +17,7 @@ import {
   type Waypost,
   within,
 } from '../core/index.ts'
-import { type Dht, openDht } from '../dht/index.ts'
+import { type DhtCalls, dhtOf } from '../dht/index.ts'
 import { vectorOf } from './calls.ts'
 import type { Peers } from './peers.ts'
 
@@ -45,7 +45,7 @@ type StoredCheckpoint = readonly [cid: string, owner: string, bytes: number]
 export class Checkpoints {
   readonly #host: FeatureHost
   readonly #peers: Peers
-  readonly #dht: Dht
+  readonly #dht: DhtCalls
   /** Replication requests whose answers `save` is waiting for. */
   readonly #requests = new Set<{
     readonly peer: string
@@ -58,7 +58,7 @@ export class Checkpoints {
   constructor(host: FeatureHost, peers: Peers, waypost: Waypost) {
     this.#host = host
     this.#peers = peers
-    this.#dht = openDht(waypost)
+    this.#dht = dhtOf(waypost)
     peers.onFrame((from, frame) => {
       if (frame.kind === 'replicate') this.#replicateFor(from, frame.cid)
       if (frame.kind !== 'replicated') return
@@ -128,9 +128,9 @@ export class Checkpoints {
     try {
       const bytes = await this.#dht.get(cid, {
         ...limits,
-        onProgress: ({ bytes, total = 0 }) => {
+        onProgress: (fraction, { total = 0 }) => {
           if (total > MAGIC.length + CHECKPOINT_BYTES_MAX) throw refuse()
-          if (total > 0) onProgress?.(bytes / total)
+          if (total > 0) onProgress?.(fraction)
         },
       })
       if (bytes.length % 4 !== 0 || !equalBytes(bytes.subarray(0, MAGIC.length), MAGIC)) throw refuse()

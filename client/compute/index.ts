@@ -1,9 +1,16 @@
 // `waypost/compute`: lets the pages in a room average vectors, distribute tasks and store checkpoints.
 
 import { WORKERS_MAX } from '../../protocol/compute/limits.ts'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { yieldToChat } from '../connections/index.ts'
-import { accessOf, checkOptions, hostOf, Listeners, type Room } from '../core/index.ts'
+import {
+  accessOf,
+  checkOptions,
+  type Handle,
+  hostOf,
+  openHandle,
+  type Resource,
+  type Room,
+} from '../core/index.ts'
 import type { Compute, ComputeEvents, ComputeOptions } from './api.ts'
 import { Averages } from './averages.ts'
 import { checkCount } from './calls.ts'
@@ -34,36 +41,50 @@ export async function openCompute<Presence extends object>(
   options: ComputeOptions = {},
 ): Promise<Compute> {
   const access = accessOf(room, 'openCompute')
-  checkOptions('openCompute', options, ['worker', 'workers'])
+  checkOptions('openCompute', options, ['worker', 'workers', 'timeoutMs', 'signal'])
   const cores = globalThis.navigator?.hardwareConcurrency ?? 2
   const { worker, workers = Math.min(WORKERS_MAX, Math.ceil(cores / 2)) } = options
   if (worker !== undefined && typeof worker !== 'function')
     throw new TypeError('openCompute: worker must be a function, as in { worker: () => new Worker(…) }')
   checkCount('openCompute: workers', workers, WORKERS_MAX)
-  if (room.state === 'closed') throw new WaypostError('closed', `the room '${room.name}' is closed`)
-
   const host = hostOf(access.waypost, 'compute')
-  const peers = new Peers(host, room, access, worker === undefined ? 0 : workers)
-  yieldToChat(access.waypost, peers.closed)
-  const listeners = new Listeners<ComputeEvents>('compute', ['round', 'peers', 'mismatch'])
-  const averages = new Averages(host, peers, listeners)
-  const jobs = new Jobs(host, peers, listeners)
-  const checkpoints = new Checkpoints(host, peers, access.waypost)
-  if (worker !== undefined) new WorkerPool(peers, worker, workers)
-  peers.onChange(() => listeners.emit('peers', peers.list))
-  await peers.greet()
-
-  const close = () => peers.close()
-  return {
-    get peers() {
-      return peers.list
-    },
-    average: (vector, options) => averages.average(vector, options),
-    map: (inputs, task, options) => jobs.map(inputs, task, options),
-    save: (vector, options) => checkpoints.save(vector, options),
-    load: (cid, options) => checkpoints.load(cid, options),
-    on: (event, listener) => listeners.add(event, listener),
-    close,
-    [Symbol.asyncDispose]: close,
+  const create = async (resource: Resource<ComputeEvents>) => {
+    const peers = new Peers(host, access, worker === undefined ? 0 : workers)
+    resource.onEnd = () => peers.close()
+    yieldToChat(access.waypost, peers.closed)
+    const averages = new Averages(host, peers, resource)
+    const jobs = new Jobs(host, peers, resource)
+    const checkpoints = new Checkpoints(host, peers, access.waypost)
+    if (worker !== undefined) new WorkerPool(peers, worker, workers)
+    peers.onChange(() => resource.emit('peers', peers.list))
+    await peers.greet()
+    return { resource, peers, averages, jobs, checkpoints }
   }
+  return openHandle(host, {
+    title: `compute in '${room.name}'`,
+    key: room.name,
+    events: ['round', 'peers', 'mismatch'],
+    limits: options,
+    settings: { worker, workers: options.workers },
+    parent: room,
+    create,
+    api: ({ resource, peers, averages, jobs, checkpoints }, handle) => {
+      const follow = () => {
+        if (room.state !== 'closed') resource.setState(room.state)
+        if (!peers.closed.aborted) peers.update()
+      }
+      for (const event of ['join', 'leave', 'state'] as const) handle.own(room.on(event, follow))
+      follow()
+      const api: Omit<Compute, keyof Handle> = {
+        get peers() {
+          return peers.list
+        },
+        average: (vector, options) => averages.average(vector, options),
+        map: (inputs, task, options) => jobs.map(inputs, task, options),
+        save: (vector, options) => checkpoints.save(vector, options),
+        load: (cid, options) => checkpoints.load(cid, options),
+      }
+      return handle.guard(api, { average: 1, map: 2, save: 1, load: 1 })
+    },
+  })
 }

@@ -11,9 +11,9 @@ import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
 import {
   checkOptions,
   type FeatureHost,
-  type Listeners,
   MachineRunner,
   nowMs,
+  type Resource,
   type Storage,
   within,
 } from '../core/index.ts'
@@ -90,10 +90,10 @@ interface Call<Result> extends MapOptions<Result> {
 export class Jobs {
   readonly #host: FeatureHost
   readonly #peers: Peers
-  readonly #listeners: Listeners<ComputeEvents>
+  readonly #listeners: Resource<ComputeEvents>
   readonly #running = new Map<number, MachineRunner<JobInput, JobEffect>>()
 
-  constructor(host: FeatureHost, peers: Peers, listeners: Listeners<ComputeEvents>) {
+  constructor(host: FeatureHost, peers: Peers, listeners: Resource<ComputeEvents>) {
     this.#host = host
     this.#peers = peers
     this.#listeners = listeners

@@ -18,7 +18,6 @@ import {
   type Endpoint,
   type FeatureHost,
   nowMs,
-  type Room,
   type RoomAccess,
   type WaypostStream,
 } from '../core/index.ts'
@@ -121,32 +120,18 @@ export class Peers {
   readonly #changeHandlers: ((peer: string, isPresent: boolean) => void)[] = []
   readonly #closing = new AbortController()
 
-  constructor(host: FeatureHost, room: Pick<Room, 'name' | 'on'>, access: RoomAccess, workers: number) {
+  constructor(host: FeatureHost, access: RoomAccess, workers: number) {
     this.self = host.self.connectionId
-    this.room = room.name
+    this.room = access.name
     this.workers = workers
     this.#host = host
     this.#access = access
-    const rooms = Peers.#roomsOf(host)
-    if (rooms.get(room.name)?.closed.aborted === false)
-      throw new TypeError(
-        `openCompute: compute is already open in '${room.name}'; use that object, or close it`,
-      )
-    rooms.set(room.name, this)
-    const update = () => this.#update()
-    const timer = setInterval(update, HEARTBEAT_MS)
-    const stops = [
-      room.on('join', update),
-      room.on('leave', update),
-      room.on('state', (state) => state === 'closed' && this.close()),
-    ]
+    Peers.#roomsOf(host).set(access.name, this)
+    const timer = setInterval(() => this.update(), HEARTBEAT_MS)
     // A frozen page runs no code, so it sends a goodbye first to keep other peers from waiting for it. It greets them again when it
     // resumes.
     globalThis.document?.addEventListener('freeze', () => this.#sayGoodbye(), { signal: this.closed })
-    this.closed.addEventListener('abort', () => {
-      clearInterval(timer)
-      for (const stop of stops) stop()
-    })
+    this.closed.addEventListener('abort', () => clearInterval(timer))
   }
 
   static #roomsOf(host: FeatureHost): Map<string, Peers> {
@@ -193,7 +178,7 @@ export class Peers {
     const { promise, resolve } = Promise.withResolvers<void>()
     const check = () => this.#peers.size >= this.#members.length && resolve()
     this.onChange(check)
-    this.#update()
+    this.update()
     check()
     return withDeadline(promise, HELLO_MS, () => {})
   }
@@ -233,7 +218,7 @@ export class Peers {
   }
 
   /** Removes peers that have left the room, and greets new members. */
-  #update(): void {
+  update(): void {
     const members = new Map(this.#members.map((endpoint) => [endpoint.connectionId, endpoint]))
     for (const [name, peer] of this.#peers) if (!members.has(name)) this.#remove(peer)
     for (const name of this.#greeted) if (!members.has(name)) this.#greeted.delete(name)

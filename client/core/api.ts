@@ -41,17 +41,32 @@ export interface HandleEvents {
   state(state: HandleState, error?: WaypostError): void
 }
 
-/** What `join`, `openDocument`, `openTopic` and the other `open…` functions return. */
-export interface Handle<Events extends HandleEvents = HandleEvents> extends Closable {
+/**
+ * What `join`, `openDocument`, `openTopic` and the other `open…` functions return. Each call returns its own handle, and handles with the
+ * same name share their state. `close()` removes only what was added through this handle, and gives its pending calls a second to finish.
+ * Closing the last handle leaves the room, topic or document.
+ *
+ * Every action on a closed handle fails with `closed`. Reading it and adding listeners stay harmless.
+ */
+export interface Handle extends Closable {
   readonly state: HandleState
   /** Why the handle has closed or does not fully work. Undefined if all is well, or if you closed the handle or the client yourself. */
   readonly error: WaypostError | undefined
-  readonly on: On<Events>
+  /**
+   * Aborted when the handle closes, for whatever reason. Use it to stop the code that uses the handle.
+   *
+   * @example
+   * addEventListener('pointermove', ({ x, y }) => room.updatePresence({ x, y }), { signal: room.signal })
+   */
+  readonly signal: AbortSignal
+  readonly on: (event: 'state', listener: HandleEvents['state']) => () => void
 }
 
 // ---- the client --------------------------------------------------------------------------------------------------
 
-export interface ConnectOptions extends CallOptions {
+export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
+  /** The default `timeoutMs` of this client's `join` calls. Default: 30 seconds. */
+  readonly joinTimeoutMs?: number
   /**
    * Peers in different networks cannot see or reach each other. The default network is named 'default'. Any other name must be listed in
    * the edge's NETWORKS setting.
@@ -108,7 +123,7 @@ export interface Waypost extends Closable {
   /** Distinguishes this client from the identity's other tabs and devices. Other peers see it as `peer.connectionId`. */
   readonly connectionId: string
   /**
-   * Joins a room, creating it if necessary. Resolves once the list of peers is known. Joining the same room again returns the same object.
+   * Joins a room, creating it if necessary. Resolves once the list of peers is known. Each call returns its own `Handle`.
    *
    * The client rejoins by itself after a lost connection. Watch `room.state` to show that in your UI.
    *
@@ -165,6 +180,7 @@ export interface Status {
   readonly unsent: number
   readonly links: readonly {
     readonly peer: PeerId
+    readonly connectionId: string
     readonly via?: Via
     readonly roundTripMs?: number
     /** The reason why messages to this peer go through the relay. */
@@ -224,7 +240,7 @@ export interface JoinOptions<Presence> extends CallOptions {
   readonly password?: string | undefined
 }
 
-export interface Room<Presence extends object = Fields> extends Handle<RoomEvents<Presence>> {
+export interface Room<Presence extends object = Fields> extends Handle {
   readonly name: string
   /** All other peers in the room. Each change produces a new array. */
   readonly peers: readonly Peer<Presence>[]
@@ -234,7 +250,7 @@ export interface Room<Presence extends object = Fields> extends Handle<RoomEvent
    * Merges the changes into our presence. Updates are throttled, so you can call this as often as you like.
    *
    * @example
-   * onpointermove = ({ x, y }) => room.updatePresence({ cursor: { x, y } })
+   * addEventListener('pointermove', ({ x, y }) => room.updatePresence({ cursor: { x, y } }), { signal: room.signal })
    */
   updatePresence(changes: Partial<Presence>): void
   /**
@@ -256,6 +272,7 @@ export interface Room<Presence extends object = Fields> extends Handle<RoomEvent
    * const stopSharing = room.addMedia(await navigator.mediaDevices.getUserMedia({ audio: true, video: true }))
    */
   addMedia(stream: MediaStream, options?: { readonly to?: To }): () => void
+  readonly on: On<RoomEvents<Presence>>
 }
 
 export interface RoomEvents<Presence extends object> extends HandleEvents {
@@ -263,8 +280,10 @@ export interface RoomEvents<Presence extends object> extends HandleEvents {
   join(peer: Peer<Presence>): void
   /** A peer left the room, lost its access, or did not come back within the grace period of 30 seconds. */
   leave(peer: Peer<Presence>): void
-  /** A peer's `presence`, `state` or user changed. */
+  /** A peer's `presence`, `state`, `via` or user changed. */
   update(peer: Peer<Presence>): void
+  /** Our own presence changed, through this handle or another one. */
+  presence(presence: Partial<Presence>): void
   /**
    * Some of the peer's room-wide messages may have been lost, because we were disconnected for too long or fell too far behind. `peer` is
    * undefined if an unknown sender may have joined and left while we were disconnected, for example after the edge has restarted.
@@ -310,9 +329,8 @@ export interface Peer<Presence extends object = Fields> extends Contact {
   readonly connectionId: string
   readonly state: PeerState
   readonly presence: Partial<Presence>
-  /** Undefined while the peer cannot be reached. */
+  /** Undefined while the peer cannot be reached. `waypost.status().links` has the current round-trip time. */
   readonly via: Via | undefined
-  readonly roundTripMs: number | undefined
 }
 
 // ---- channels ----------------------------------------------------------------------------------------------------

@@ -168,15 +168,19 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     if (known === undefined && password !== undefined) void this.rooms.get(name)?.leave()
     const room = this.rooms.get(name) ?? this.makeRoom(name, JOIN_WITHIN_MS, password)
     if (room.password !== password) throw wrongPasswordError(name)
-    known?.api.updatePresence(presence)
+    known?.updatePresence(presence)
     const view = known ?? new RoomView(room, this, presence)
     this.views.set(name, view)
-    clients.set(view.api, this)
+    const handle = view.open()
+    clients.set(handle, this)
     if (known === undefined) room.show(view)
     room.start()
-    await room.wait(signal, timeoutMs ?? this.parts.joinTimeoutMs ?? JOIN_WITHIN_MS)
+    await room.wait(signal, timeoutMs ?? this.parts.joinTimeoutMs ?? JOIN_WITHIN_MS).catch((error) => {
+      void handle.close()
+      throw error
+    })
     this.#loadFeaturesLater()
-    return view.api
+    return handle
   }
 
   makeRoom(name: string, timeoutMs = JOIN_WITHIN_MS, password?: string): ActiveRoom {
@@ -351,6 +355,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
 
   pathChanged(link: PeerLink): void {
     this.features?.linkChanged(link)
+    for (const view of this.views.values()) view.refresh(link.connectionId)
     this.#statusChanged()
     if (!link.isReachable && !link.isKnown) this.endpointLeft(link)
   }
@@ -407,10 +412,11 @@ function statusOf(client: WaypostClient): Status {
     transport: client.parts.edges.current.tunnel ? 'http' : 'websocket',
     nat: client.links.direct?.nat,
     unsent: client.unsent,
-    links: report.links.map(({ peer, via, roundTripMs, direct }) => {
+    links: report.links.map(({ peer, connectionId, via, roundTripMs, direct }) => {
       const ms = via && roundTripMs[via]
       return {
         peer,
+        connectionId,
         ...(via === undefined ? {} : { via }),
         ...(ms === undefined ? {} : { roundTripMs: ms }),
         ...('reason' in direct ? { notDirect: direct.reason } : {}),

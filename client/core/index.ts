@@ -64,6 +64,8 @@ export type {
   Via,
   Waypost,
 } from './api.ts'
+export type { OpenHandle } from './base/handles.ts'
+export { openHandle, type Resource } from './host/open-handle.ts'
 export { loadFailed } from './base/lazy-code.ts'
 export { Listeners } from './base/listeners.ts'
 export { checkChoice, checkDuration, checkOptions, refuseUnknown } from './base/options.ts'

@@ -29,7 +29,7 @@ export interface DocumentOptions extends CallOptions {
 }
 
 /** `error` says why the document cannot sync or save. docs/guides/documents.md explains how to handle each code. */
-export interface SharedDocument extends Handle<DocumentEvents> {
+export interface SharedDocument extends Handle {
   /** Identifies the document for all members. Tokens and the `authorize` hook name documents by this id. */
   readonly id: string
   readonly doc: Doc
@@ -44,6 +44,7 @@ export interface SharedDocument extends Handle<DocumentEvents> {
   /** The most durable place that all edits in `doc` have reached. `device` requires a persistent identity. */
   readonly saved: 'memory' | 'device' | 'edge'
   readonly members: DocumentMembers
+  readonly on: On<DocumentEvents>
 }
 
 export interface DocumentEvents extends HandleEvents {

@@ -12,15 +12,16 @@ import {
   type FeatureHost,
   hostOf,
   loadFailed,
+  openHandle,
   type Waypost,
   within,
 } from '../core/index.ts'
-import type { DocumentOptions, ListedDocument, SharedDocument } from './api.ts'
+import type { DocumentEvents, DocumentOptions, ListedDocument, SharedDocument } from './api.ts'
 import { FOLDERS } from './device-log.ts'
 import { parseUrl, privateAccess, seedOfPassword, sharedAccess, urlAccess } from './document-access.ts'
+import { apiOf, type DocumentApi, reportTo } from './document-handle.ts'
 import { OpenDocuments } from './open-documents.ts'
-import type { Replica } from './replica.ts'
-import { limitsOf } from './synced-document.ts'
+import { limitsOf, type SyncedDocument } from './synced-document.ts'
 
 export type {
   DocumentEvents,
@@ -45,7 +46,8 @@ const LIST_WAIT_MS = 3_000
  * Opens a document, and resolves with the content stored on this device. The call waits for the edge only when you open a document by
  * its URL for the first time.
  *
- * The document reconnects automatically. If the edge or your `token()` refuses the user, `error` says why.
+ * The document reconnects automatically. If the edge or your `token()` refuses the user, the handle closes and `error` says why.
+ * Handles on the same document share one Y.Doc.
  *
  * @throws {WaypostError} `timeout` after `timeoutMs`, or `not-allowed` if the URL does not grant access to
  * this identity.
@@ -61,29 +63,52 @@ export async function openDocument(
   const settings = checkArguments(nameOrUrl, options)
   const host = hostOf(waypost, 'documents')
   host.edges.forgetRefusal()
-  let replica: Replica | undefined
-  const deadline = limitsOf('openDocument', options, host, () => replica)
-  return within('openDocument', deadline, async (signal) => {
-    const loaded = await load(host, nameOrUrl, settings)
-    replica = loaded.replica
-    const documents = OpenDocuments.of(host)
-    // If the deadline has passed, this closes the replica again.
-    const limits = { signal, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
-    const document = await documents.connect(loaded.access, replica, limits, loaded.note)
-    void documents.syncWithPeers(document, waypost)
-    loaded.note()
-    if (host.isPersistent) {
-      syncLater(documents)
-      persistAfterFirstEdit(settings.doc)
-    }
-    return document
+  const found = findAccess(host, nameOrUrl, settings)
+  return openHandle<DocumentEvents, SyncedDocument, DocumentApi>(host, {
+    title: 'the document',
+    key: found.then(({ access }) => toBase64url(access.id)),
+    events: ['status', 'members'],
+    limits: options,
+    settings: { version: settings.schema, doc: options.doc },
+    create: async (resource) => {
+      const documents = OpenDocuments.of(host)
+      await documents.releaseDoc(settings.doc)
+      const { access, replica, note } = await load(host, nameOrUrl, settings, await found)
+      resource.timeoutError = (timeoutMs) =>
+        limitsOf('openDocument', timeoutMs ? { timeoutMs } : {}, host, () => replica).late()
+      // If every caller has given up, this closes the replica again.
+      const document = await documents.connect(
+        access,
+        replica,
+        { signal: resource.closed, timeoutMs: Infinity },
+        note,
+      )
+      reportTo(resource, document, options.doc === undefined)
+      void documents.syncWithPeers(document, waypost)
+      note()
+      if (host.isPersistent) {
+        syncLater(documents)
+        persistAfterFirstEdit(settings.doc)
+      }
+      return document
+    },
+    api: async (document, handle) => {
+      // The caller that opened the document first may have had no initial content.
+      if (
+        settings.initial &&
+        !settings.url &&
+        document.doc !== settings.doc &&
+        document.doc.store.clients.size === 0
+      )
+        Y.applyUpdate(document.doc, await initialUpdate(host.suite.hash, settings.initial))
+      return apiOf(document, handle)
+    },
   })
 }
 
-/** Loads a document from this device. The returned `note` function records it in the catalogue. */
-async function load(host: FeatureHost, nameOrUrl: string, settings: ReturnType<typeof checkArguments>) {
-  const { url, password, doc, initial, schema } = settings
-  const documents = OpenDocuments.of(host)
+type Settings = ReturnType<typeof checkArguments>
+
+async function findAccess(host: FeatureHost, nameOrUrl: string, { url, password }: Settings) {
   let seed = password === undefined ? undefined : await seedOfPassword(host, nameOrUrl, password)
   if (url !== undefined && url.seed === undefined)
     seed = await host.storage.get(FOLDERS.seed + toBase64url(url.id))
@@ -92,6 +117,18 @@ async function load(host: FeatureHost, nameOrUrl: string, settings: ReturnType<t
     : url
       ? urlAccess(host, url)
       : privateAccess(host, `name ${nameOrUrl}`))
+  return { access, seed }
+}
+
+/** Loads a document from this device. The returned `note` function records it in the catalogue. */
+async function load(
+  host: FeatureHost,
+  nameOrUrl: string,
+  settings: Settings,
+  { access, seed }: Awaited<ReturnType<typeof findAccess>>,
+) {
+  const { url, doc, initial, schema } = settings
+  const documents = OpenDocuments.of(host)
   const first = initial && !url ? { initial: () => initialUpdate(host.suite.hash, initial) } : {}
   const replica = await documents.load(access, { doc, schema, ...first })
   const item = { schema, openedAtMs: Date.now(), ...(seed && { seed }), ...(!url && { name: nameOrUrl }) }

@@ -57,6 +57,12 @@ function openLogSocket(
   return socket
 }
 
+/** Unlike a throw, this does not crash a Node process. That matters because a malicious edit can make an observer throw. */
+export function reportUncaught(error: unknown): void {
+  // biome-ignore lint/suspicious/noConsole: Node has no reportError
+  ;(globalThis.reportError ?? console.error)(error)
+}
+
 interface OpenDocument {
   readonly name: string
   readonly replica: Replica
@@ -111,6 +117,12 @@ export class OpenDocuments {
     return this.host.edges.configured[0] as EdgeAccess
   }
 
+  /** Frees a Y.Doc that the application passes in again after its document has closed by itself. */
+  async releaseDoc(doc: unknown): Promise<void> {
+    for (const document of this.#open.keys())
+      if (document.doc === doc && document.hasEnded) await document.close()
+  }
+
   isOpen(name: string): boolean {
     return [...this.#open.values()].some((each) => each.name === name)
   }
@@ -142,9 +154,7 @@ export class OpenDocuments {
       random: Math.random,
       freeStorage: () => this.#freeStorage(name),
       connect: (listener: SocketListener) => openLogSocket(this.edge, name, scope, listener),
-      // A malicious edit can make an observer throw, which must not crash a Node process.
-      // biome-ignore lint/suspicious/noConsole: Node has no reportError
-      failed: (error: unknown) => (globalThis.reportError ?? console.error)(error),
+      failed: reportUncaught,
     }
     return Replica.open(ports, access, options)
   }

@@ -1,4 +1,4 @@
-// An open document, as the application sees it.
+// An open document. The application reaches it through handles (document-handle.ts), while the background sync uses it directly.
 
 import type { Awareness } from 'y-protocols/awareness'
 import type { Doc } from 'yjs'
@@ -14,10 +14,11 @@ import {
   checkOptions,
   type FeatureHost,
   Listeners,
+  type On,
   wallClockMs,
   within,
 } from '../core/index.ts'
-import type { DocumentEvents, DocumentMembers, Member, Role, SharedDocument } from './api.ts'
+import type { DocumentMembers, Member, Role, SharedDocument } from './api.ts'
 import { formatUrl, parseUrl } from './document-access.ts'
 import type { RosterTask } from './log-sync.ts'
 import { type DocumentProblem, problemError } from './problems.ts'
@@ -26,7 +27,9 @@ import type { Replica } from './replica.ts'
 /** How long `close()` waits for the edge to store the last edits. */
 const CLOSE_FLUSH_MS = 1_000
 
-export class SyncedDocument implements SharedDocument {
+type Events = { status(): void; members(members: Member[]): void }
+
+export class SyncedDocument {
   readonly id: string
   readonly doc: Doc
   readonly awareness: Awareness
@@ -39,7 +42,7 @@ export class SyncedDocument implements SharedDocument {
   readonly #host: FeatureHost
   readonly #id: Uint8Array
   readonly #replica: Replica
-  readonly #listeners = new Listeners<DocumentEvents>('document', ['status', 'members', 'state'])
+  readonly #listeners = new Listeners<Events>('document', ['status', 'members'])
   readonly #closed: () => void
   #reported: { status: string; version: number }
   #closing: Promise<void> | undefined
@@ -57,7 +60,6 @@ export class SyncedDocument implements SharedDocument {
     this.#replica = replica
     this.#closed = closed
     this.#reported = this.#state
-    this.doc.once('destroy', () => void this.close())
   }
 
   get role(): Role | undefined {
@@ -88,18 +90,23 @@ export class SyncedDocument implements SharedDocument {
     return this.#error
   }
 
-  get state(): SharedDocument['state'] {
-    return this.#closing ? 'closed' : this.synced ? 'connected' : 'connecting'
+  /** True if the document will not sync again unless it is reopened. */
+  get hasEnded(): boolean {
+    return (
+      this.problem === 'removed' ||
+      this.problem === 'damaged' ||
+      this.#replica.log.refusal?.isPermanent === true
+    )
   }
 
-  readonly on: SharedDocument['on'] = (event, listener) => this.#listeners.add(event, listener)
+  readonly on: On<Events> = (event, listener) => this.#listeners.add(event, listener)
 
   /** Emits `members` and `status` events if anything has changed since the last call. */
   report(): void {
     const before = this.#reported
     this.#reported = this.#state
     if (before.version !== this.#reported.version) this.#listeners.emit('members', this.#list())
-    if (before.status !== this.#reported.status) this.#listeners.emit('status', this)
+    if (before.status !== this.#reported.status) this.#listeners.emit('status')
   }
 
   /** Resolves as soon as the condition holds. It is checked now and after every status change. */
@@ -110,27 +117,25 @@ export class SyncedDocument implements SharedDocument {
     await this.#within(what, promise, limits).finally(stop)
   }
 
-  close(): Promise<void> {
-    this.#closing ??= this.#close()
+  /** Calls `detached` at the moment from which edits are no longer saved. */
+  close(detached?: () => unknown): Promise<void> {
+    this.#closing ??= this.#close(detached)
     return this.#closing
   }
 
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.close()
-  }
-
   get #state() {
-    const status = `${this.role} ${this.synced} ${this.saved} ${this.problem}`
+    const status = `${this.role} ${this.synced} ${this.saved} ${this.problem} ${this.hasEnded}`
     return { status, version: this.#replica.membership.roster.version }
   }
 
-  async #close(): Promise<void> {
+  async #close(detached?: () => unknown): Promise<void> {
     const { log } = this.#replica
     const flushed = log.sendDue(true).then(() => log.idle)
     await withDeadline(flushed, CLOSE_FLUSH_MS, () => {})
     this.doc.once('update', () => {
       this.#hasLateEdit = true
     })
+    detached?.()
     // If the device's storage hangs, `saved` stays `memory`.
     await withDeadline(this.#replica.close(), DEFAULT_TIMEOUT_MS - CLOSE_FLUSH_MS, () => {})
     this.#closed()
@@ -138,7 +143,10 @@ export class SyncedDocument implements SharedDocument {
 
   #list(): Member[] {
     const { roster, hasPassword } = this.#replica.membership
-    return hasPassword ? [] : roster.members.map(({ id, role }) => ({ id: peerIdText(id), role }))
+    // A removed member cannot read the entry that removed it, so its list is out of date.
+    return hasPassword || this.problem === 'removed'
+      ? []
+      : roster.members.map(({ id, role }) => ({ id: peerIdText(id), role }))
   }
 
   async #invite(role: Role, options?: CallOptions): Promise<string> {
@@ -175,7 +183,6 @@ export class SyncedDocument implements SharedDocument {
     const { log, membership } = this.#replica
     if (membership.hasPassword)
       throw new TypeError(`${what}: a password-protected document has no members. Open it without a password`)
-    if (this.#closing) throw new WaypostError('closed', 'this document is closed', { hint: 'Open it again.' })
     if (this.role === undefined)
       throw new WaypostError('not-allowed', `${what}: this client is not a member`, {
         hint: 'Ask an admin for a new invitation.',

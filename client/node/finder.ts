@@ -16,7 +16,7 @@ import {
   type SelectiveRoom,
   type Waypost,
 } from '../core/index.ts'
-import { openDht } from '../dht/index.ts'
+import { dhtOf } from '../dht/index.ts'
 import type { FindPeersOptions, NodePeer, PeerFinder, PeerFinderEvents, PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'
 import { Introductions } from './introductions.ts'
@@ -51,7 +51,7 @@ function dnsSource(domain: string): PeerSource {
 
 /** Finds peers through the DHT, where each peer registers under the group's tag and publishes its addresses in a signed record. */
 function dhtSource(waypost: Waypost, connector: NodeConnector, tag: string): PeerSource {
-  const dht = openDht(waypost)
+  const dht = dhtOf(waypost)
   const name = `waypost/node/${tag}`
   let published = { text: '', renewAtMs: 0 }
   const publish = async (signal: AbortSignal) => {

@@ -4,8 +4,8 @@ import type {
   CallOptions,
   ChannelEvents,
   ChannelOptions,
-  Closable,
   Contact,
+  Handle,
   On,
   PeerId,
   Receipt,
@@ -30,7 +30,8 @@ export interface PrivateRoutesOptions extends CallOptions {
   readonly shareAddress?: boolean
 }
 
-export interface PrivateRoutes extends Closable {
+/** `state` is `connected` until the routes close. `status().isReady` says whether messages can be sent. */
+export interface PrivateRoutes extends Handle {
   /** Opens a named channel. Calling it again with the same name returns the same channel. */
   channel<Message = unknown, Reply = unknown>(
     name: string,

@@ -15,6 +15,7 @@ import {
   type Contact,
   checkOptions,
   type Endpoint,
+  type OpenHandle,
   refuseUnknown,
   type SendOptions,
   type To,
@@ -42,7 +43,7 @@ export class PrivateChannels {
   readonly #context: RoutesContext
   readonly #user: RunningUser
   readonly #channels: Channels<Contact>
-  readonly #opened = new Map<string, PrivateChannel>()
+  readonly #opened = new WeakMap<object, PrivateChannel>()
 
   constructor(context: RoutesContext, user: RunningUser) {
     this.#context = context
@@ -59,8 +60,9 @@ export class PrivateChannels {
     context.closed.addEventListener('abort', () => this.#channels.close(context.closed.reason))
   }
 
-  open(name: string, options?: ChannelOptions<unknown>): PrivateChannel {
-    const { send, request, on } = this.#channels.open(name, options)
+  open(name: string, options: ChannelOptions<unknown> | undefined, handle: OpenHandle): PrivateChannel {
+    const ordinary = this.#channels.open(name, options, handle)
+    const { send, request, on } = ordinary
     const checked = (what: string, sendOptions: PrivateSendOptions) => {
       checkOptions(what, sendOptions, ['to', 'timeoutMs', 'signal'])
       if (sendOptions?.to === undefined)
@@ -70,7 +72,7 @@ export class PrivateChannels {
         timeoutMs: sendOptions.timeoutMs ?? SEND_TICKS * this.#context.directory.tickMs,
       }
     }
-    const channel = this.#opened.get(name) ?? {
+    const channel = this.#opened.get(ordinary) ?? {
       send: async (message, sendOptions) => send(message, checked('send', sendOptions)),
       request: async (message, sendOptions) =>
         request(message, checked('request', sendOptions)).catch((error: unknown) => {
@@ -83,7 +85,7 @@ export class PrivateChannels {
           ? on('message', listener)
           : refuseUnknown('channel.on: unknown event', event, ['message']),
     }
-    this.#opened.set(name, channel)
+    this.#opened.set(ordinary, channel)
     return channel
   }
 

@@ -15,7 +15,17 @@ import {
   tryDecodeRouteFrame,
 } from '../../protocol/private/frames.ts'
 import { POLL_TICKS, SEND_TICKS } from '../../protocol/private/limits.ts'
-import { checkChoice, checkOptions, type Endpoint, hostOf, type Waypost, within } from '../core/index.ts'
+import {
+  checkChoice,
+  checkOptions,
+  type Endpoint,
+  type HandleEvents,
+  hostOf,
+  openHandle,
+  type Resource,
+  type Waypost,
+  within,
+} from '../core/index.ts'
 import { AddressBook } from './address-book.ts'
 import type { PrivateRoutes, PrivateRoutesOptions } from './api.ts'
 import { PrivateChannels } from './channels.ts'
@@ -214,22 +224,18 @@ export async function openPrivateRoutes(
   const host = hostOf(waypost, 'private')
   host.requireRight('mail')
   host.edges.forgetRefusal()
-  const closing = new AbortController()
-  const closed = AbortSignal.any([host.signal, closing.signal])
-  const close = async () =>
-    closing.abort(new WaypostError('closed', 'the private routes are closed', { hint: 'Open them again.' }))
-  const hint = 'Close the open routes first.'
-  let late = new WaypostError(
-    'timeout',
-    'openPrivateRoutes: this identity already has private routes open, here or in another tab',
-    { hint },
-  )
-  const open = async () => {
+  const create = async (resource: Resource<HandleEvents>) => {
+    const { closed } = resource
+    resource.timeoutError = () =>
+      new WaypostError('timeout', 'this identity already has private routes open in another tab', {
+        hint: 'Close them there first.',
+      })
     const unlock = await host.storage.lock('tab')
     if (closed.aborted) unlock()
     closed.throwIfAborted()
-    closed.addEventListener('abort', unlock)
-    late = new WaypostError('edge-unreachable', 'openPrivateRoutes: the edge did not return a list of hops')
+    resource.onEnd = unlock
+    resource.timeoutError = () =>
+      new WaypostError('edge-unreachable', 'openPrivateRoutes: the edge did not return a list of hops')
     const [directory, book, seen] = await Promise.all([
       Directory.open(host, closed),
       AddressBook.open(host),
@@ -239,15 +245,23 @@ export async function openPrivateRoutes(
     closed.throwIfAborted()
     const context = { host, closed, directory, book, links: new HopLinks(host, closed) }
     const running = hopCode && new hopCode.RunningHop(context, typeof hop === 'string' ? hop : undefined)
+    resource.setState('connected')
     return new Routes(context, seen, running, options)
   }
-  try {
-    const limits = { timeoutMs, signal, closed, late: () => late }
-    const { channels, address, status } = await within('openPrivateRoutes', limits, open)
-    const channel = ((name, options) => channels.open(name, options)) as PrivateRoutes['channel']
-    return { channel, address, status, close, [Symbol.asyncDispose]: close }
-  } catch (error) {
-    await close()
-    throw error
-  }
+  return openHandle(host, {
+    title: 'private routing',
+    key: '',
+    events: [],
+    limits: { timeoutMs, ...(signal && { signal }) },
+    settings: {
+      hop: options.hop,
+      trustedHops: `${trustedHops}`,
+      shareAddress: options.shareAddress === true,
+    },
+    create,
+    api: ({ channels, address, status }, handle) => {
+      const channel = ((name, options) => channels.open(name, options, handle)) as PrivateRoutes['channel']
+      return handle.guard({ channel, address, status }, { address: 0 })
+    },
+  })
 }

@@ -7,6 +7,7 @@ import type {
   Contact,
   Handle,
   HandleEvents,
+  On,
   SendOptions,
 } from '../core/index.ts'
 
@@ -28,7 +29,7 @@ export interface TopicOptions<Message> extends ChannelOptions<Message>, CallOpti
 }
 
 /** While the state is `reconnecting`, messages still travel over direct links between subscribers. */
-export interface Topic<Message = unknown> extends Handle<TopicEvents<Message>> {
+export interface Topic<Message = unknown> extends Handle {
   readonly name: string
   /** The number of subscribers, including this client. In topics with more than ten subscribers, it is an estimate. */
   readonly size: number
@@ -42,6 +43,7 @@ export interface Topic<Message = unknown> extends Handle<TopicEvents<Message>> {
    * await news.send('The doors open at eight.')
    */
   send(message: Message, options?: SendOptions): Promise<void>
+  readonly on: On<TopicEvents<Message>>
 }
 
 export interface TopicEvents<Message> extends HandleEvents {
@@ -60,10 +62,10 @@ export interface TopicEvents<Message> extends HandleEvents {
 export interface TopicMessageInfo {
   readonly from: Contact
   /**
-   * When the message was sent, in milliseconds since 1970 on the edge's clock. The value increases with each message
+   * When the message was sent, on the edge's clock. The value increases with each message
    * from the same client.
    */
-  readonly sentAt: number
+  readonly sentAt: Date
   /** 'direct' means that another subscriber delivered the message. */
   readonly via: 'relay' | 'direct'
 }

@@ -1,20 +1,15 @@
 // `waypost/topics`: publish and subscribe, for any number of peers.
 
-import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isReservedName, isRoomName, NAME_LENGTH_MAX } from '../../protocol/core/base/names.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { PUBLIC, topicCipher } from '../../protocol/topics/crypto/password.ts'
 import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
-import { checkOptions, type FeatureHost, hostOf, nowMs, type Waypost, within } from '../core/index.ts'
-import type { Topic, TopicOptions } from './api.ts'
+import { checkOptions, type Handle, hostOf, openHandle, type Waypost } from '../core/index.ts'
+import type { Topic, TopicEvents, TopicOptions } from './api.ts'
 import { Subscription } from './subscription.ts'
 
 export type { GossipSettings } from '../../protocol/topics/gossip/limits.ts'
 export type { Topic, TopicEvents, TopicMessageInfo, TopicOptions } from './api.ts'
-
-/** The open topics of each client, by tag and name. */
-const clients = new WeakMap<FeatureHost, Map<string, Subscription>>()
 
 /**
  * Subscribes to a topic. Resolves once the relay has accepted the subscription; from then on, the client reconnects by itself.
@@ -34,49 +29,25 @@ export async function openTopic<Message = unknown>(
   options: TopicOptions<Message> = {},
 ): Promise<Topic<Message>> {
   checkArguments(name, options)
-  const { password, signal, timeoutMs = DEFAULT_TIMEOUT_MS } = options
-  const deadlineMs = nowMs() + timeoutMs
+  const { password, schema = null, gossip } = options
   const host = hostOf(waypost, 'topics')
   const { network, suite } = host
   const subtle = crypto.subtle as unknown as Subtle
   const cipher =
-    password === undefined ? PUBLIC : await topicCipher(subtle, suite, { network, name, password })
-  const what = `opening the topic '${name}'`
-  host.signal.throwIfAborted()
-  if (signal?.aborted) throw new WaypostError('aborted', `${what} was aborted`, { cause: signal.reason })
-  const open = subscriptionsOf(host)
-  const key = `${cipher.tag}/${name}`
-  const known = open.get(key)
-  if (known !== undefined && known.schema !== options.schema)
-    throw new TypeError(
-      `openTopic: '${name}' is already open with another schema; pass the same schema object each time`,
-    )
-  const subscription = known ?? new Subscription(waypost, name, cipher, options)
-  open.set(key, subscription)
-  if (known === undefined) subscription.closed.addEventListener('abort', () => open.delete(key))
-  const topic = subscription.open()
-  // Each caller has its own deadline. The subscription keeps trying for as long as any caller is waiting.
-  const late = () => subscription.relay.socket.errorOf('unreachable')
-  const limits = { timeoutMs: deadlineMs - nowMs(), signal, closed: subscription.closed, late }
-  await within(what, limits, () => subscription.opened).catch(async (error) => {
-    await topic.close()
-    throw error
-  })
-  return topic as Topic<Message>
-}
-
-function subscriptionsOf(host: FeatureHost): Map<string, Subscription> {
-  const known = clients.get(host)
-  if (known !== undefined) return known
-  const open = new Map<string, Subscription>()
-  clients.set(host, open)
-  host.edges.on('moved', () => {
-    for (const subscription of open.values()) subscription.moved()
-  })
-  host.signal.addEventListener('abort', () => {
-    for (const subscription of open.values()) subscription.end()
-  })
-  return open
+    password === undefined ? Promise.resolve(PUBLIC) : topicCipher(subtle, suite, { network, name, password })
+  return openHandle<TopicEvents<unknown>, Subscription, Omit<Topic, keyof Handle>>(host, {
+    title: `the topic '${name}'`,
+    key: cipher.then(({ tag }) => `${tag}/${name}`),
+    events: ['message', 'missed', 'size'],
+    limits: options,
+    settings: { schema, gossip: gossip && JSON.stringify({ ...GOSSIP_DEFAULTS, ...gossip }) },
+    create: async (resource) => {
+      const found = await cipher
+      resource.closed.throwIfAborted()
+      return new Subscription(waypost, name, found, options, resource).opened
+    },
+    api: (subscription, handle) => subscription.apiOf(handle),
+  }) as Promise<Topic<Message>>
 }
 
 function checkArguments(name: string, options: TopicOptions<unknown>): void {

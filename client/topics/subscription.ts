@@ -1,6 +1,5 @@
 // An open topic. It hosts the gossip machine, and connects it to the relay, the neighbours and the application.
 
-import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
@@ -14,10 +13,12 @@ import {
   type FeatureHost,
   type FeatureSocket,
   type FeatureSocketOptions,
+  type Handle,
   hostOf,
-  Listeners,
   MachineRunner,
   nowMs,
+  type OpenHandle,
+  type Resource,
   type SendOptions,
   type Waypost,
   wallClockMs,
@@ -105,45 +106,18 @@ export class RelaySocket {
  */
 const WAITING_MAX = 100
 
-/**
- * Backs the `Topic` that one call of `openTopic` returns. Handles of the same topic share a subscription, but
- * close independently.
- */
-class TopicHandle {
-  readonly api: Topic
-  readonly listeners = new Listeners<TopicEvents<unknown>>('topic', ['message', 'missed', 'size', 'state'])
+type Events = TopicEvents<unknown>
+
+/** Holds one handle's messages until it has a listener for them. */
+class Inbox {
+  readonly #handle: OpenHandle<Events>
   readonly #waiting: [message: unknown, info: TopicMessageInfo][] = []
   /** Like messages, the `missed` event is buffered until the application adds a listener for it. */
   #hasMissed = false
-  #isClosed = false
 
-  constructor(shared: Subscription) {
-    const state = () => (this.#isClosed ? 'closed' : shared.state)
-    const close = async () => {
-      const released = shared.release(this)
-      this.end()
-      await released
-    }
-    this.api = {
-      name: shared.name,
-      error: undefined,
-      get state() {
-        return state()
-      },
-      get size() {
-        return shared.size
-      },
-      send: (message, options) =>
-        this.#isClosed ? Promise.reject(closedError(shared.name)) : shared.send(message, options),
-      on: (event, listener) => {
-        const remove = this.listeners.add(event, listener)
-        // Deliver buffered messages in a microtask, so that the listener is never called before `on()` has returned.
-        queueMicrotask(() => this.#deliverWaiting())
-        return remove
-      },
-      close,
-      [Symbol.asyncDispose]: close,
-    }
+  constructor(handle: OpenHandle<Events>) {
+    this.#handle = handle
+    handle.onListener = () => this.#deliverWaiting()
   }
 
   deliver(message: unknown, info: TopicMessageInfo): void {
@@ -154,7 +128,7 @@ class TopicHandle {
     }
     // Do nothing until there is a message listener. Otherwise, once the buffer is full, every further message would emit `missed`
     // again.
-    if (this.listeners.has('message')) this.#deliverWaiting()
+    if (this.#handle.listeners.has('message')) this.#deliverWaiting()
   }
 
   missed(): void {
@@ -162,69 +136,62 @@ class TopicHandle {
     this.#deliverWaiting()
   }
 
-  end(error?: WaypostError): void {
-    if (this.#isClosed) return
-    this.#isClosed = true
-    Object.assign(this.api, { error })
-    this.listeners.emit('state', 'closed', error)
-  }
-
   #deliverWaiting(): void {
-    while (this.listeners.has('message') && !this.#isClosed) {
+    const { listeners, signal } = this.#handle
+    while (listeners.has('message') && !signal.aborted) {
       const next = this.#waiting.shift()
       if (next === undefined) break
-      this.listeners.emit('message', ...next)
+      listeners.emit('message', ...next)
     }
-    if (!this.#hasMissed || this.#isClosed || !this.listeners.has('missed')) return
+    if (!this.#hasMissed || signal.aborted || !listeners.has('missed')) return
     this.#hasMissed = false
-    this.listeners.emit('missed')
+    listeners.emit('missed')
   }
-}
-
-function closedError(name: string): WaypostError {
-  return new WaypostError('closed', `the topic '${name}' is closed`, { hint: 'Call `openTopic` again.' })
 }
 
 /** How long `close` waits for pending messages to be confirmed. */
 const FLUSH_TIMEOUT_MS = 1_000
 
 export class Subscription {
-  readonly name: string
-  readonly schema: TopicOptions<unknown>['schema']
-  state: Topic['state'] = 'reconnecting'
-  size = 0
+  readonly #name: string
+  #size = 0
+  readonly #opening = Promise.withResolvers<Subscription>()
   /** Resolves when the relay has reported the topic's size. */
-  readonly opened: Promise<void>
-  readonly closed: AbortSignal
-  readonly relay: RelaySocket
+  readonly opened = this.#opening.promise
+  readonly #relay: RelaySocket
+  readonly #resource: Resource<Events>
   readonly #host: FeatureHost
   readonly #codec: TopicCodec
   readonly #gossip: Gossip
   readonly #runner: MachineRunner<GossipInput, GossipEffect>
   readonly #publisher: Publisher
   readonly #neighbours: Neighbours
-  readonly #handles = new Set<TopicHandle>()
-  readonly #opening = Promise.withResolvers<void>()
-  readonly #closing = new AbortController()
+  readonly #inboxes = new WeakMap<OpenHandle<Events>, Inbox>()
   /** Signature checks run sequentially, so that messages stay in order. */
   #checks: Promise<unknown> = Promise.resolve()
 
-  constructor(waypost: Waypost, name: string, cipher: TopicCipher, options: TopicOptions<unknown>) {
+  constructor(
+    waypost: Waypost,
+    name: string,
+    cipher: TopicCipher,
+    options: TopicOptions<unknown>,
+    resource: Resource<Events>,
+  ) {
     const host = hostOf(waypost, 'topics')
     this.#host = host
-    this.name = name
-    this.schema = options.schema
-    this.opened = this.#opening.promise
-    this.closed = this.#closing.signal
+    this.#name = name
+    this.#resource = resource
+    // Unlike `resource.closed`, this signal waits until the last messages have been sent.
+    const closing = new AbortController()
     this.#codec = new TopicCodec(host, name, cipher, options.schema)
-    this.relay = new RelaySocket(host, name, cipher.tag, {
+    this.#relay = new RelaySocket(host, name, cipher.tag, {
       received: (frames) => this.#fromRelay(frames),
       answered: (pingedAtMs) => this.#runner.dispatch({ kind: 'pong', pingedAtMs }),
       lost: () => {
         this.#runner.dispatch({ kind: 'relayLost' })
-        this.#setState('reconnecting')
+        this.#resource.setState('reconnecting')
       },
-      ended: (error) => this.end(error),
+      ended: (error) => void resource.end(error),
     })
     const settings = { ...GOSSIP_DEFAULTS, ...options.gossip }
     this.#gossip = new Gossip({ settings, random: Math.random })
@@ -232,57 +199,52 @@ export class Subscription {
     this.#neighbours = new Neighbours({
       waypost,
       name: `topics/${cipher.tag}/${name}`,
-      closed: this.closed,
+      closed: closing.signal,
       dispatch: (input) => this.#runner.dispatch(input),
-      requestGroups: () => this.relay.send([{ kind: 'wantGroups' }]),
+      requestGroups: () => this.#relay.send([{ kind: 'wantGroups' }]),
       dropped: host.dropped,
     })
     this.#publisher = new Publisher({
       name,
       codec: this.#codec,
-      closed: this.closed,
+      closed: closing.signal,
       edgeTime: async () => {
-        await this.relay.checkTime()
+        await this.#relay.checkTime()
         return this.#gossip.edgeTime(nowMs())
       },
       compressFromBytes: () => this.#neighbours.compressFromBytes,
       dispatch: (input) => this.#runner.dispatch(input),
     })
-    this.relay.socket.start()
+    const stopWatching = host.edges.on('moved', () => this.#runner.dispatch({ kind: 'moved' }))
+    resource.timeoutError = () => this.#relay.socket.errorOf('unreachable')
+    resource.onEnd = async (error) => {
+      if (error === undefined) await withDeadline(this.#publisher.flush(), FLUSH_TIMEOUT_MS, () => {})
+      closing.abort(resource.closed.reason)
+      stopWatching()
+      this.#runner.stop()
+      this.#relay.close()
+    }
+    this.#relay.socket.start()
   }
 
-  /** `error` is undefined if the application closed the topic or the client. */
-  end(error?: WaypostError): void {
-    if (this.closed.aborted) return
-    this.#closing.abort(error ?? closedError(this.name))
-    this.#opening.reject(this.closed.reason)
-    this.#runner.stop()
-    this.relay.close()
-    this.state = 'closed'
-    for (const handle of this.#handles) handle.end(error)
+  apiOf(handle: OpenHandle<Events>): Omit<Topic, keyof Handle> {
+    const subscription = this
+    const api = {
+      name: this.#name,
+      get size() {
+        return subscription.#size
+      },
+      send: (message: unknown, options?: SendOptions) => this.#publisher.send(message, options),
+    }
+    return handle.guard(api, { send: 1 })
   }
 
-  /** The client has switched to another edge. */
-  moved(): void {
-    this.#runner.dispatch({ kind: 'moved' })
-  }
-
-  open(): Topic {
-    const handle = new TopicHandle(this)
-    this.#handles.add(handle)
-    return handle.api
-  }
-
-  send(message: unknown, options?: SendOptions): Promise<void> {
-    return this.#publisher.send(message, options)
-  }
-
-  /** Ends the subscription if this was its last handle. */
-  async release(handle: TopicHandle): Promise<void> {
-    this.#handles.delete(handle)
-    if (this.#handles.size > 0) return
-    await withDeadline(this.#publisher.flush(), FLUSH_TIMEOUT_MS, () => {})
-    if (this.#handles.size === 0) this.end()
+  #eachInbox(act: (inbox: Inbox) => void): void {
+    for (const handle of [...this.#resource.handles]) {
+      const inbox = this.#inboxes.get(handle) ?? new Inbox(handle)
+      this.#inboxes.set(handle, inbox)
+      act(inbox)
+    }
   }
 
   #fromRelay(frames: readonly TopicFrame[]): void {
@@ -291,18 +253,18 @@ export class Subscription {
       this.#neighbours.fromRelay(frame)
       if (frame.kind === 'welcome') this.#codec.trust(frame.edgeKey)
       if (frame.kind !== 'size') continue
-      const hasChanged = frame.size !== this.size
-      this.size = frame.size
-      this.#setState('connected')
-      this.#opening.resolve()
-      if (hasChanged) for (const { listeners } of this.#handles) listeners.emit('size', frame.size)
+      const hasChanged = frame.size !== this.#size
+      this.#size = frame.size
+      this.#resource.setState('connected')
+      this.#opening.resolve(this)
+      if (hasChanged) this.#resource.emit('size', frame.size)
     }
   }
 
   #perform(effect: GossipEffect): void {
     switch (effect.kind) {
       case 'send':
-        if (effect.to === RELAY) return this.relay.send(effect.frames)
+        if (effect.to === RELAY) return this.#relay.send(effect.frames)
         return this.#neighbours.send(effect.to, effect.frames, this.#codec.session)
       case 'conduct':
         return this.#neighbours.report(effect.neighbour, effect.conduct)
@@ -312,21 +274,19 @@ export class Subscription {
       case 'deliver': {
         if (this.#host.isBlocked(effect.publisherKey.peer)) return
         const from = this.#codec.contactOf(effect.publisherKey)
-        const sentAt = timeOf(effect.message.id, this.#gossip.edgeTime(nowMs()))
+        const sentAt = new Date(timeOf(effect.message.id, this.#gossip.edgeTime(nowMs())))
         const via = effect.from === RELAY ? 'relay' : 'direct'
-        for (const handle of this.#handles) handle.deliver(effect.value, { from, sentAt, via })
-        return
+        return this.#eachInbox((inbox) => inbox.deliver(effect.value, { from, sentAt, via }))
       }
       case 'missed':
-        for (const handle of this.#handles) handle.missed()
-        return
+        return this.#eachInbox((inbox) => inbox.missed())
       case 'sent':
       case 'refused':
         return this.#publisher.answered(effect)
       case 'drop':
         return this.#host.dropped(effect.reason)
       case 'reconnect':
-        return this.relay.socket.reconnect()
+        return this.#relay.socket.reconnect()
     }
   }
 
@@ -342,11 +302,5 @@ export class Subscription {
       checked = { verdict: 'invalid' }
     }
     this.#runner.dispatch({ kind: 'checked', check, ...checked })
-  }
-
-  #setState(state: 'connected' | 'reconnecting'): void {
-    if (this.state === state || this.state === 'closed') return
-    this.state = state
-    for (const { listeners } of this.#handles) listeners.emit('state', state)
   }
 }

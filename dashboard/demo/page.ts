@@ -140,8 +140,8 @@ function showState(tone: Tone, label: string, detail: string): void {
 
 function showPeers(peers: readonly Peer[], links: Status['links']): void {
   const rows = peers.slice(0, PEERS_SHOWN_MAX).map((peer) => {
-    const { via, roundTripMs = null } = peer
-    const notDirect = links.find((link) => link.peer === peer.id)?.notDirect
+    const { via, connectionId } = peer
+    const { notDirect, roundTripMs = null } = links.find((link) => link.connectionId === connectionId) ?? {}
     return make(
       'li',
       { class: 'person' },

@@ -71,7 +71,10 @@ it('explains how to fix invalid arguments', async () => {
     [() => compute.map([() => {}], 'task'), 'inputs[0]'],
     [() => compute.map([1], 'task', { job: 'nightly' }), "identity: 'me'"],
     [() => compute.map([1], 'task', { signal: AbortSignal.abort() }), 'map was aborted'],
-    [async () => compute.load(await openDht(clients[0]!).put(new Uint8Array(64))), 'is not a checkpoint'],
+    [
+      async () => compute.load(await (await openDht(clients[0]!)).put(new Uint8Array(64))),
+      'is not a checkpoint',
+    ],
   ]
   for (const [call, message] of failures) await expect(call()).rejects.toThrow(message)
   expect(await compute.map([], 'task')).toEqual([])
@@ -93,7 +96,7 @@ it('loads a checkpoint after the peer that saved it has left, but not once all h
 it('replicates a checkpoint to three other peers before save resolves', async () => {
   const { all, clients } = await group(5)
   const cid = await all[0].save(Float32Array.from({ length: 20_000 }, Math.random))
-  expect(await openDht(clients[0]!).providers(cid)).toHaveLength(4)
+  expect(await (await openDht(clients[0]!)).providers(cid)).toHaveLength(4)
 })
 
 it('deletes the oldest checkpoint when local storage is full', { tags: ['slow'] }, async () => {

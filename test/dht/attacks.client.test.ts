@@ -240,7 +240,7 @@ describe('a malicious provider', () => {
     await carol.dht.get(cid, { provide: true })
     let left: Promise<void> | undefined
     const got = await bob.dht.get(cid, {
-      onProgress: ({ bytes }) => {
+      onProgress: (_, { bytes }) => {
         if (bytes > content.length / 4) left ??= alice.waypost.close()
       },
     })

@@ -13,7 +13,7 @@ export interface DhtPeer {
 
 export async function openPeer(edge: string | readonly string[], options?: NodeOptions): Promise<DhtPeer> {
   const waypost = await openClient(edge, options)
-  return { id: waypost.id, waypost, dht: openDht(waypost) }
+  return { id: waypost.id, waypost, dht: await openDht(waypost) }
 }
 
 /** Opens `count` peers, and resolves when all of them are in the room. */

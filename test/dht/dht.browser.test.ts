@@ -31,11 +31,11 @@ const streamsOf = async (peer: PageClient) => (await peer.report()).links.map(({
 describe('DHT between two browsers', () => {
   it('resolves a name to what its owner published', async () => {
     const [alice, bob] = await Promise.all([joins('names'), joins('names')])
-    const published = await alice.page.evaluate(() =>
-      sdk.openDht(tab.waypost).publish('profile', 'I am here'),
+    const published = await alice.page.evaluate(async () =>
+      (await sdk.openDht(tab.waypost)).publish('profile', 'I am here'),
     )
     const resolved = await bob.page.evaluate(
-      (id) => sdk.openDht(tab.waypost).resolve(id, 'profile'),
+      async (id) => (await sdk.openDht(tab.waypost)).resolve(id, 'profile'),
       alice.id,
     )
     expect(resolved).toEqual({ value: 'I am here', ...published })
@@ -59,7 +59,7 @@ describe('DHT between two browsers', () => {
   it("transfers 8 MB from a peer in another room, without the peers appearing in each other's rooms", async () => {
     const [alice, bob] = [await joins('library'), await joins('lobby')]
     const { cid, digest } = await puts(alice)
-    await alice.page.evaluate(() => sdk.openDht(tab.waypost).announce({ rooms: ['library'] }))
+    await alice.page.evaluate(async () => (await sdk.openDht(tab.waypost)).announce({ rooms: ['library'] }))
     expect(await gets(bob, cid)).toBe(digest)
     const { rooms } = await bob.report()
     expect(rooms.map(({ name }) => name)).toEqual(['lobby'])

@@ -7,7 +7,6 @@ import { join } from 'node:path'
 import { CID } from 'multiformats/cid'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { identitiesIn } from '../../client/core/identity/identity-manager.ts'
-import { openDht } from '../../client/dht/index.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -73,7 +72,9 @@ describe('DHT', () => {
     expect(CID.parse(cid).code).toBe(0x55)
     const bob = await connects()
     const told: unknown[] = []
-    expect(same(await bob.dht.get(cid, { onProgress: (progress) => told.push(progress) }), bytes)).toBe(true)
+    expect(same(await bob.dht.get(cid, { onProgress: (_, progress) => told.push(progress) }), bytes)).toBe(
+      true,
+    )
     expect(told).toEqual([{ bytes: 40_000, total: 40_000 }])
     expect(same(await alice.dht.get(CID.parse(cid)), bytes)).toBe(true)
   })
@@ -219,7 +220,7 @@ describe('DHT content of several blocks', () => {
     const bytes = noise(1_500_000, 7)
     const [alice, bob, carol] = (await openPeers(edge.url, 3)) as [DhtPeer, DhtPeer, DhtPeer]
     const told: unknown[] = []
-    const cid = await alice.dht.put(bytes, { onProgress: (progress) => told.push(progress) })
+    const cid = await alice.dht.put(bytes, { onProgress: (_, progress) => told.push(progress) })
     expect(told.at(-1)).toEqual({ bytes: bytes.length, total: bytes.length })
     expect(CID.parse(cid).code).toBe(0x70)
     expect(same(await bob.dht.get(cid, { provide: true }), bytes)).toBe(true)
@@ -257,17 +258,12 @@ describe('DHT content of several blocks', () => {
     const stop = new AbortController()
     const got = bob.dht.get(cid, {
       signal: stop.signal,
-      onProgress: ({ bytes }) => bytes > 500_000 && stop.abort('enough'),
+      onProgress: (_, { bytes }) => bytes > 500_000 && stop.abort('enough'),
     })
     const error = await got.catch((problem: unknown) => problem)
     expect(error).toMatchObject({ code: 'aborted', cause: 'enough' })
     await expect.poll(() => reportOf(alice.waypost).links[0]?.streams).toBe(0)
   })
-})
-
-it('returns the same object from openDht() for the same client', async () => {
-  const { waypost, dht } = await connects()
-  expect(openDht(waypost)).toBe(dht)
 })
 
 describe('DHT argument errors', () => {

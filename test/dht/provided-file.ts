@@ -21,7 +21,7 @@ export async function puts(
       bytes[i] = state >>> 24
     }
     const digest = new Uint8Array(await crypto.subtle.digest('SHA-256', bytes))
-    return { cid: await sdk.openDht(tab.waypost).put(bytes), digest: [...digest].join() }
+    return { cid: await (await sdk.openDht(tab.waypost)).put(bytes), digest: [...digest].join() }
   }, bytes)
 }
 
@@ -30,12 +30,14 @@ export function gets({ page }: PageClient, cid: string, provide = false): Promis
   return page.evaluate(
     async ([cid, provide]) => {
       globalThis.stopping = new AbortController()
-      const onProgress = ({ bytes, total }: { bytes: number; total: number | undefined }) =>
+      const onProgress = (_: number, { bytes, total }: { bytes: number; total: number | undefined }) =>
         tab.events.push(`${bytes} of ${total}`)
       try {
-        const bytes = await sdk
-          .openDht(tab.waypost)
-          .get(cid, { onProgress, provide, signal: stopping.signal })
+        const bytes = await (await sdk.openDht(tab.waypost)).get(cid, {
+          onProgress,
+          provide,
+          signal: stopping.signal,
+        })
         return [...new Uint8Array(await crypto.subtle.digest('SHA-256', bytes))].join()
       } catch (error) {
         return (error as { code?: string }).code ?? String(error)

@@ -20,8 +20,8 @@ import {
 import { passFor } from '../support/passes.ts'
 
 export const body = ({ doc }: Pick<SharedDocument, 'doc'>) => doc.getText('body')
-export const text = (document: SharedDocument) => body(document).toString()
-export const saved = (document: SharedDocument, place = 'edge') =>
+export const text = (document: Pick<SharedDocument, 'doc' | 'saved'>) => body(document).toString()
+export const saved = (document: Pick<SharedDocument, 'saved'>, place = 'edge') =>
   expect.poll(() => document.saved).toBe(place)
 export const synced = (document: SharedDocument) => expect.poll(() => document.synced).toBe(true)
 export const shows = (document: SharedDocument, content: string) =>

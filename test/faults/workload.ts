@@ -3,7 +3,7 @@
 // in a page.
 
 import { type Agreement, openAgreement, verifyDecision } from '../../client/agreement/index.ts'
-import { openDht } from '../../client/dht/index.ts'
+import { dhtOf } from '../../client/dht/index.ts'
 import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
 import {
   type ByteStream,
@@ -434,7 +434,7 @@ export class Workload {
   }
 
   #publishOrResolve(): Promise<boolean> {
-    const dht = openDht(this.#waypost)
+    const dht = dhtOf(this.#waypost)
     if (this.#random.next() < 0.5)
       return this.#call('publish', {}, async (key) => ({
         sequence: `${(await dht.publish('latest', key)).sequence}`,

@@ -176,7 +176,7 @@ it('refuses writes from an IP address that has exhausted its budget, but still a
   while (await putEnvelope(url, owner));
   await edge.evict()
   await edge.replaceIsolates()
-  expect(await codeOf(openDht(ada.waypost).put(new Uint8Array(10)))).toBe('quota')
+  expect(await codeOf((await openDht(ada.waypost)).put(new Uint8Array(10)))).toBe('quota')
   expect(await codeOf(ada.mail.send('hello', { to: bob.id }))).toBe('quota')
   await exhaust(url, [
     ATTACKS['shared documents'],
@@ -200,7 +200,7 @@ it('gives each user of a closed edge one budget, regardless of the addresses tha
   await using edge = await startCloudEdge({ vars: { ...CLOSED, BUDGET_SCALE: '0.002' }, cloud: FAST })
   const put = async (userId: string, address: string) => {
     const waypost = await openClient(edge.urlFrom(address), withAccess({ userId }))
-    return codeOf(openDht(waypost).put(crypto.getRandomValues(new Uint8Array(10))))
+    return codeOf((await openDht(waypost)).put(crypto.getRandomValues(new Uint8Array(10))))
   }
   expect(await put('ada', '203.0.113.1')).toBe('none')
   expect(await put('ada', '203.0.113.2')).toBe('quota')
@@ -221,7 +221,7 @@ it("reports Cloudflare's own limits as the cause of a failure", async () => {
   await using edge = await startCloudEdge({ cloud: FAST })
   const waypost = await openClient(edge.url)
   await edge.setLimits({ rowsWritten: 0 })
-  expect(await codeOf(openDht(waypost).put(new Uint8Array(10)))).toBe('quota')
+  expect(await codeOf((await openDht(waypost)).put(new Uint8Array(10)))).toBe('quota')
   expect(await healthOf(edge)).toMatchObject({
     status: 'quota',
     reason: expect.stringContaining('rows written'),
@@ -229,7 +229,7 @@ it("reports Cloudflare's own limits as the cause of a failure", async () => {
   await edge.setLimits({ objectRequests: 0 })
   await edge.replaceIsolates()
   await expect(doctor(edge.url)).rejects.toThrow(/out of quota.*requests/)
-  const joining = (await openClient(edge.url, { timeoutMs: 1_500 })).join('lobby')
+  const joining = (await openClient(edge.url, { joinTimeoutMs: 1_500 })).join('lobby')
   await expect(joining).rejects.toMatchObject({
     code: 'quota',
     message: expect.stringContaining('Free plan'),
@@ -240,7 +240,7 @@ it("reports the Free plan's limit on Worker requests as the cause of a failure",
   await using edge = await startCloudEdge({ cloud: FAST })
   await edge.setLimits({ workerRequests: 0 })
   await expect(doctor(edge.url)).rejects.toThrow(/out of quota.*Worker requests/)
-  const waypost = await openClient(edge.url, { timeoutMs: 3_000 })
+  const waypost = await openClient(edge.url, { joinTimeoutMs: 3_000 })
   await expect(waypost.join('lobby')).rejects.toMatchObject({ code: 'quota' })
   await edge.setLimits({ workerRequests: 1_000 })
   await waypost.join('lobby', { timeoutMs: 30_000 })

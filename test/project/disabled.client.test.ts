@@ -28,7 +28,7 @@ it('refuses an unlisted network, and shows the setting that would allow it', asy
   onTestFinished(() => rmSync(directory, { recursive: true }))
   await using waypost = await connect(edge.url, { network: 'staging', identity: 'ada', directory })
   await expect.soft(waypost.join('lobby')).rejects.toMatchObject(refusal)
-  await expect.soft(openDht(waypost).put(new Uint8Array(1))).rejects.toMatchObject(refusal)
+  await expect.soft((await openDht(waypost)).put(new Uint8Array(1))).rejects.toMatchObject(refusal)
   await using other = await connect(edge.url)
   await expect.soft(waypost.channel('mail').send('hello', { to: other.id })).rejects.toMatchObject(refusal)
   await expect.soft(openTopic(waypost, 'news')).rejects.toMatchObject(refusal)

@@ -34,7 +34,7 @@ it.each([
       mail: await openClient(edge.url, withAccess({ rights: ['join', 'mail'] })),
     }
     await hostOf(victim, 'test').allOpen
-    await openDht(victim).put(new Uint8Array(1))
+    await (await openDht(victim)).put(new Uint8Array(1))
     await openPrivateRoutes(victim)
     for (const waypost of [victim, senders.dht, senders.mail]) await join(waypost, name)
 

@@ -33,7 +33,7 @@ let root: Root | undefined
 
 /** Mounts the app in StrictMode, which mounts each component twice. */
 export function mount({ edge, room, name }: AppOptions): void {
-  const waypost = connect(edge, { timeoutMs: 3_000 })
+  const waypost = connect(edge, { joinTimeoutMs: 3_000 })
 
   function Cursors() {
     const joined = useRoom<Cursor>(waypost, room, { presence: { name } })

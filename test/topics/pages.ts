@@ -33,7 +33,7 @@ export function subscribeIn(page: Page, edge: string, name: string, relayOnly = 
         neighbours: () => report().connections?.overlays[0]?.neighbours ?? 0,
       }
       topic.on('message', (text, { via, sentAt }) =>
-        subscriber.received.push({ text, via, lateMs: Date.now() - sentAt }),
+        subscriber.received.push({ text, via, lateMs: Date.now() - sentAt.getTime() }),
       )
     },
     [edge, name, relayOnly] as const,

@@ -38,7 +38,7 @@ it('delivers values to the other subscribers in order, together with their sende
   await bob.has(...values)
   expect(bob.infos[0]).toEqual({
     from: { id: ada.waypost.id },
-    sentAt: expect.closeTo(Date.now(), -5),
+    sentAt: expect.toSatisfy((date: Date) => Math.abs(date.getTime() - Date.now()) < 50_000),
     via: 'relay',
   })
   await bob.topic.send('Hi')
@@ -168,7 +168,7 @@ it("keeps sending after the device's clock has jumped", async () => {
   onTestFinished(() => now.mockRestore())
   await ada.topic.send('after')
   await bob.has('before', 'after')
-  expect(bob.infos[1]?.sentAt).toBeLessThan(realNow() + 1_000)
+  expect(bob.infos[1]?.sentAt.getTime()).toBeLessThan(realNow() + 1_000)
 })
 
 it('gives each caller of openTopic its own timeout', async () => {

@@ -13,7 +13,7 @@ export interface CallLimits {
   /** For long operations: returns the time of the latest progress, as a reading of `nowMs`. */
   readonly progressAtMs?: (() => number) | undefined
   /** Creates the timeout error, for features that can report a more specific cause. */
-  readonly late?: () => Error
+  readonly late?: () => Error | undefined
 }
 
 /** Runs the work. When the call ends early, the work's signal fires and the call rejects at once, even if the work ignores the signal. */

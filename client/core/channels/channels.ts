@@ -10,18 +10,7 @@ import { LINK_MESSAGE_BYTES_MAX, LINK_TTL_MS } from '../../../protocol/core/link
 import { POSITION_BYTES_MAX } from '../../../protocol/core/room/delivery/messages.ts'
 import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
-import type {
-  CallOptions,
-  ChannelEvents,
-  ChannelOptions,
-  Contact,
-  MailReceipt,
-  Receipt,
-  RoomChannel,
-  Schema,
-  SendOptions,
-  To,
-} from '../api.ts'
+import type { CallOptions, ChannelEvents, ChannelOptions, Contact, MailReceipt, Receipt, RoomChannel, Schema, SendOptions, To } from '../api.ts'
 import { nowMs, setAlarm, wallClockMs } from '../base/clock.ts'
 import { loadFailed } from '../base/lazy-code.ts'
 import { FAILED, isThenable, Listeners, report } from '../base/listeners.ts'
@@ -30,6 +19,7 @@ import type { Endpoint } from '../base/types.ts'
 import type { Handling } from '../link/peer-link.ts'
 import { type ChannelMessage, type ChannelOwner, type ReceivedMessage, reject } from './messages.ts'
 import type { IncomingStream } from './transfers.ts'
+import type { OpenHandle } from '../base/handles.ts'
 
 interface SentRequest {
   /** The only endpoint whose reply is accepted. */
@@ -175,9 +165,11 @@ export class Channels<From extends Contact> {
     this.#requests = new Requests(owner)
   }
 
+  /** With a handle, the result is that handle's own view of the channel. */
   open<Message, Reply>(
     name: string,
     options: ChannelOptions<Message> = {},
+    handle?: ChannelHandle,
   ): RoomChannel<Message, Reply, From> {
     checkOptions('channel', options, ['schema'])
     if (typeof name !== 'string') throw new TypeError('channel: the name must be a string')
@@ -189,8 +181,18 @@ export class Channels<From extends Contact> {
     if (chargedTo !== undefined) this.#hold(chargedTo, -CHANNEL_BYTES)
     this.#chargedTo.delete(name)
     const channel = this.#channel(name)
-    channel.schema = options.schema ?? channel.schema
-    return channel.api as RoomChannel<Message, Reply, From>
+    const { schema } = options
+    if (schema !== undefined && !handle?.signal.aborted) {
+      // A message is validated once for all handles. A handle may replace its own schema, since React components make one per render.
+      if (schema !== channel.schema && [...channel.validatesFor].some((other) => other !== handle))
+        throw new TypeError(
+          `the channel '${name}' is already open with another \`schema\`; pass the same one each time`,
+        )
+      channel.schema = schema
+      if (handle && !channel.validatesFor.has(handle)) handle.own(() => channel.validatesFor.delete(handle))
+      if (handle) channel.validatesFor.add(handle)
+    }
+    return (handle ? channel.viewOf(handle) : channel.api) as RoomChannel<Message, Reply, From>
   }
 
   /** Opens an internal channel, which applications cannot access. */
@@ -342,9 +344,14 @@ interface WaitingMessage<From> {
   cost?: number
 }
 
+type ChannelHandle = Pick<OpenHandle, 'signal' | 'guard' | 'own'>
+
 class NamedChannel<From> {
   readonly api: RoomChannel<unknown, unknown, From>
   schema: Schema<unknown> | undefined
+  /** The open handles that have asked for the schema. */
+  readonly validatesFor = new Set<ChannelHandle>()
+  readonly #views = new WeakMap<ChannelHandle, NamedChannel<From>['api']>()
   readonly #port: ChannelPort<From>
   readonly listeners = new Listeners<ChannelEvents<unknown, unknown, From>>('channel', [
     'message',
@@ -370,6 +377,20 @@ class NamedChannel<From> {
         return remove
       },
     }
+  }
+
+  /** Returns a copy of `api` whose listeners and pending calls end with the handle. */
+  viewOf(handle: ChannelHandle): NamedChannel<From>['api'] {
+    const on: typeof this.api.on = (event, listener) =>
+      // The listener is copied with `bind`, because another handle may add the same function.
+      handle.own(
+        this.api.on(event, typeof listener === 'function' ? (listener.bind(undefined) as never) : listener),
+      )
+    const view =
+      this.#views.get(handle) ??
+      handle.guard({ ...this.api, on }, { send: 1, request: 1, open: 0, sendFile: 1 })
+    this.#views.set(handle, view)
+    return view
   }
 
   receive(message: ChannelMessage<From>): void {

@@ -22,7 +22,7 @@ import { BLOCKED } from '../room/blocked-peers.ts'
 import { edgeAccess, edgeDirectory } from './edge-directory.ts'
 import type { FeatureHost, RoomControl } from './feature-host.ts'
 import { linkControl } from './link-control.ts'
-import { accessOf } from './room-access.ts'
+import { roomAccess } from './room-access.ts'
 
 interface HeldMessages {
   readonly messages: [Uint8Array, Via, Handling][]
@@ -298,10 +298,7 @@ function roomControl(client: WaypostClient, onMembersChange: RoomControl['onMemb
       room.start()
       return room
     },
-    get: (name) => {
-      const view = client.views.get(name)
-      return view && accessOf(view.api, 'get')
-    },
+    get: (name) => (client.views.has(name) ? roomAccess(client, name) : undefined),
     onMembersChange,
   }
 }

@@ -3,7 +3,7 @@
 import type { Fields, Peer, Room, RoomEvents, Waypost } from '../api.ts'
 import type { Listeners } from '../base/listeners.ts'
 import type { Endpoint } from '../base/types.ts'
-import { clientOf } from '../client.ts'
+import { clientOf, type WaypostClient } from '../client.ts'
 
 export interface RoomAccess {
   readonly name: string
@@ -22,7 +22,10 @@ export interface RoomAccess {
    * Lets the feature emit a room event from a member, once the application has seen that member join. Does nothing if the member lacks the
    * right to send.
    */
-  emitFrom(member: Endpoint, emit: (listeners: Listeners<RoomEvents<Fields>>, from: Peer) => void): void
+  emitFrom(
+    member: Endpoint,
+    emit: (listeners: Pick<Listeners<RoomEvents<Fields>>, 'emit'>, from: Peer) => void,
+  ): void
 }
 
 /**
@@ -36,20 +39,23 @@ export interface RoomAccess {
 export function accessOf(room: Pick<Room, 'name' | 'state'>, caller: string): RoomAccess {
   if (typeof room?.name !== 'string' || typeof room.state !== 'string')
     throw new TypeError(`${caller}: the first argument must be a room, from await waypost.join()`)
-  const client = clientOf(room)
-  const { name } = room
-  // After this room has closed, the application may have joined a new room with the same name.
-  const view = () => (client.views.get(name)?.api === room ? client.views.get(name) : undefined)
+  return roomAccess(clientOf(room), room.name, room.state !== 'closed')
+}
+
+/** The result stays valid for as long as any handle keeps the room open. */
+export function roomAccess(client: WaypostClient, name: string, isOpen = true): RoomAccess {
+  // After a room has closed, the application may have joined a new room with the same name.
+  const view = isOpen ? client.views.get(name) : undefined
   return {
     name,
     waypost: client.api,
     get members() {
-      return view()?.everyone ?? []
+      return view?.everyone ?? []
     },
     password: client.rooms.get(name)?.password,
     requireSend: () =>
       client.rooms.get(name)?.connection.machine.roster.requireRight(client.parts.identity, 'send'),
-    exclude: (isExcluded) => view()?.refilter(isExcluded),
-    emitFrom: (member, emit) => view()?.emitFrom(member, emit),
+    exclude: (isExcluded) => view?.refilter(isExcluded),
+    emitFrom: (member, emit) => view?.emitFrom(member, emit),
   }
 }

@@ -9,73 +9,23 @@ import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { type Departure, type KnownMember, lacks } from '../../../protocol/core/room/client/roster.ts'
-import {
-  type MembershipEffect,
-  type MembershipInput,
-  MembershipMachine,
-  type Reach,
-} from '../../../protocol/core/room/membership/machine.ts'
+import { type MembershipEffect, type MembershipInput, MembershipMachine, type Reach } from '../../../protocol/core/room/membership/machine.ts'
 import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Contact, HandleState, Peer, PeerState, Room, RoomEvents, To, Via } from '../api.ts'
+import type { HandleState, Peer, PeerState, Room, RoomEvents, To, Via, Handle } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import { loadPersistently } from '../base/lazy-code.ts'
-import { Listeners } from '../base/listeners.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
 import { checkOptions } from '../base/options.ts'
 import { addressOf, belongsTo, contactOf, type Endpoint } from '../base/types.ts'
 import { Channels, isReservedChannel } from '../channels/channels.ts'
-import {
-  type ChannelOwner,
-  type OwnerSendOptions,
-  type ReceivedMessage,
-  reject,
-} from '../channels/messages.ts'
+import { type ChannelOwner, type OwnerSendOptions, type ReceivedMessage, reject } from '../channels/messages.ts'
 import type { IncomingStream } from '../channels/transfers.ts'
 import type { ClientFeatures } from '../extensions.ts'
-import type { Links } from '../link/links.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { ActiveRoom, RoomObserver } from './active-room.ts'
 import { type DeliveryClient, RoomDelivery } from './room-delivery.ts'
 import type { RosterPresence } from './roster-presence.ts'
-
-/**
- * A member as the application sees it. Each change creates a new object, so that React detects the change. `via` and `roundTripMs` are
- * always current.
- */
-class RoomPeer<Presence extends object> implements Peer<Presence> {
-  declare readonly id: string
-  declare readonly userId?: Contact['userId']
-  declare readonly claims?: Contact['claims']
-  readonly connectionId: string
-  readonly state: PeerState
-  readonly presence: Partial<Presence>
-  readonly #links: Links
-  readonly #access: Endpoint['access']
-
-  constructor(endpoint: Endpoint, state: PeerState, presence: Partial<Presence>, links: Links) {
-    Object.assign(this, contactOf(endpoint))
-    this.connectionId = endpoint.connectionId
-    this.state = state
-    this.presence = presence
-    this.#links = links
-    this.#access = endpoint.access
-  }
-
-  /** True if the endpoint's user or rights have changed since this object was created. */
-  isOutdated({ access }: Endpoint): boolean {
-    return this.#access?.user !== access?.user || this.#access?.denied !== access?.denied
-  }
-
-  get via(): Via | undefined {
-    const link = this.#links.all.get(this.connectionId)
-    // If no relay is available, a link keeps using an unresponsive direct path. Report the peer as unreachable in that case.
-    return link?.via === 'direct' && !link.isDirectAlive ? undefined : link?.via
-  }
-
-  get roundTripMs(): number | undefined {
-    return this.#links.all.get(this.connectionId)?.roundTripMs
-  }
-}
+import { OpenHandle, Shared } from '../base/handles.ts'
 
 /** Maximum size of a peer's presence data. The data is sent in full with each change, and must fit into the room's roster. */
 const PRESENCE_BYTES_MAX = 960
@@ -111,7 +61,10 @@ export interface RoomClient extends DeliveryClient {
 
 interface Member<Presence extends object> {
   readonly endpoint: KnownMember
-  peer: RoomPeer<Presence>
+  /** The snapshot that the application sees. Each change creates a new object, so that React detects it. */
+  peer: Peer<Presence>
+  /** The member's user and rights when the snapshot was made. */
+  access?: Endpoint['access']
   receivedAtMs: number
 }
 
@@ -126,8 +79,6 @@ interface Arrival {
 }
 
 export class RoomView<Presence extends object> implements ChannelOwner, RoomObserver {
-  /** The public `Room` object that `join()` returns. */
-  readonly api: Room<Presence>
   readonly room: string
   readonly delivery: RoomDelivery
   readonly #active: ActiveRoom
@@ -143,14 +94,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   /** The members that have been announced to the application. */
   readonly #listed = new Set<Member<Presence>>()
   #peers: readonly Peer<Presence>[] | undefined
-  readonly #listeners = new Listeners<RoomEvents<Presence>>('room', [
-    'join',
-    'leave',
-    'update',
-    'missed',
-    'media',
-    'state',
-  ])
+  readonly #shared: Shared<RoomEvents<Presence>>
   readonly #channels = new Channels<Peer<Presence>>(this)
   #presence: Partial<Presence> = {}
   #version = 0
@@ -158,8 +102,8 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   #roster: Promise<RosterPresence | undefined> | undefined
   #isExcluded: (endpoint: Endpoint) => boolean = () => false
   #hasMissedUnknownSender = false
+  /** The handles are told after the members have been updated, so their state can briefly lag behind this one. */
   #state: HandleState = 'connecting'
-  #error: WaypostError | undefined
 
   constructor(active: ActiveRoom, client: RoomClient, presence: Partial<Presence>) {
     this.room = active.name
@@ -171,47 +115,41 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
       missed: (member) => this.#missed(member),
     })
     this.#setPresence(presence)
-    this.api = this.#makeApi()
+    const events = ['join', 'leave', 'update', 'presence', 'missed', 'media'] as const
+    this.#shared = new Shared<RoomEvents<Presence>>(`the room '${this.room}'`, events, () => this.close())
   }
 
-  #makeApi(): Room<Presence> {
+  /** Returns a new handle for `join()`. */
+  open(): Room<Presence> {
     const view = this
-    const close = () => this.close()
-    return {
+    const handle = new OpenHandle(this.#shared)
+    handle.onListener = () => this.#hasMissedUnknownSender && this.#missed()
+    const none: never[] = []
+    const room: Room<Presence> = handle.expose<Omit<Room<Presence>, keyof Handle>>({
       name: this.room,
-      get state() {
-        return view.#state
-      },
-      get error() {
-        return view.#error
-      },
       get peers() {
         view.#peers ??= [...view.#listed].map(({ peer }) => peer)
-        return view.#peers
+        return handle.signal.aborted ? none : view.#peers
       },
       get presence() {
         return view.#presence
       },
       updatePresence: (changes) => {
-        this.#setPresence(changes)
-        this.#dispatch({ kind: 'ownPresenceChanged' })
+        handle.signal.throwIfAborted()
+        this.updatePresence(changes)
       },
-      channel: (name, options) => this.#channels.open(name, options),
+      channel: (name, options) => this.#channels.open(name, options, handle),
       addMedia: (stream, options = {}) => {
+        handle.signal.throwIfAborted()
         checkOptions('addMedia', options, ['to'])
         const { to } = options
         const sharing = this.#client
           .loadFeatures()
-          .then((all) => all?.extensions.addMedia?.(this.api as Room, stream, to))
-        return () => void sharing.then((end) => end?.())
+          .then((all) => all?.extensions.addMedia?.(room as Room, stream, to))
+        return handle.own(() => void sharing.then((end) => end?.()))
       },
-      on: (event, listener) => {
-        queueMicrotask(() => this.#hasMissedUnknownSender && this.#missed())
-        return this.#listeners.add(event, listener)
-      },
-      close,
-      [Symbol.asyncDispose]: close,
-    }
+    })
+    return room
   }
 
   // ---- what the room's connection reports ------------------------------------------------------------------------------
@@ -224,7 +162,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
       return
     this.#members.set(member, {
       endpoint,
-      peer: new RoomPeer(endpoint, 'connected', {}, links),
+      peer: this.#snapshot(endpoint, 'connected', {}),
       receivedAtMs: 0,
     })
     this.delivery.added(endpoint)
@@ -246,6 +184,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     const reach = reachOf(endpoint)
     this.delivery.reachChanged(endpoint.connectionId, reach)
     this.#dispatch({ kind: 'reachChanged', member: endpoint.connectionId, reach })
+    this.refresh(endpoint.connectionId)
   }
 
   returned(endpoint: KnownMember): void {
@@ -254,9 +193,28 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   described(endpoint: KnownMember): void {
-    if (this.#members.get(endpoint.connectionId)?.peer.isOutdated(endpoint))
-      this.#dispatch({ kind: 'accessChanged', member: endpoint.connectionId })
+    this.refresh(endpoint.connectionId)
     this.#readRoster(endpoint)
+  }
+
+  /** Emits `update` if the member's path, user or rights differ from its snapshot. */
+  refresh(member: string): void {
+    const known = this.#members.get(member)
+    if (known === undefined || !this.#listed.has(known) || !this.#isMember(member)) return
+    const { peer, access, endpoint } = known
+    const hasSameAccess = access?.user === endpoint.access?.user && access?.denied === endpoint.access?.denied
+    if (!hasSameAccess || peer.via !== this.#viaOf(member)) this.#dispatch({ kind: 'detailsChanged', member })
+  }
+
+  #snapshot(endpoint: Endpoint, state: PeerState, presence: Partial<Presence>): Peer<Presence> {
+    const { connectionId } = endpoint
+    return { ...contactOf(endpoint), connectionId, state, presence, via: this.#viaOf(connectionId) }
+  }
+
+  #viaOf(connectionId: string): Via | undefined {
+    const link = this.#client.links.all.get(connectionId)
+    // If no relay is available, a link keeps using an unresponsive direct path. Report the peer as unreachable in that case.
+    return link?.via === 'direct' && !link.isDirectAlive ? undefined : link?.via
   }
 
   /**
@@ -269,21 +227,21 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
       this.#isMember(connectionId) && this.#client.links.all.get(connectionId)?.isDirectAlive === true
     if (connection.machine.roster.of(connectionId)?.isLinked === !isLinked)
       connection.dispatch({ kind: 'linked', connectionId, isLinked })
+    this.refresh(connectionId)
   }
 
   stateChanged(state: HandleState, error?: WaypostError): void {
-    const isFirst = this.#state === 'connecting'
     if (state === this.#state || this.#state === 'closed') return
     this.#state = state
-    this.#error = error
-    if (state === 'closed') this.#stop(error ?? this.#closedError())
+    if (state === 'closed') this.#stop(error ?? this.#shared.closedError())
     else {
       this.delivery.setOnline(state === 'connected')
       this.#dispatch({ kind: state === 'connected' ? 'entered' : 'interrupted' })
     }
-    if (isFirst) return
-    if (state === 'reconnecting') for (const endpoint of this.everyone) this.reachChanged(endpoint)
-    if (state === this.#state) this.#listeners.emit('state', state, error)
+    for (const endpoint of this.everyone)
+      if (state === 'reconnecting') this.reachChanged(endpoint)
+      else this.refresh(endpoint.connectionId)
+    if (state === this.#state) this.#shared.setState(state, error)
   }
 
   // ---- the membership machine ----------------------------------------------------------------------------------------
@@ -305,15 +263,16 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
       case 'join':
       case 'update': {
         const presence = lacks(endpoint, DENIED.presence) ? {} : effect.presence
-        member.peer = new RoomPeer(endpoint, effect.state, presence, this.#client.links)
+        member.peer = this.#snapshot(endpoint, effect.state, presence)
+        member.access = endpoint.access
         this.#listed.add(member)
         this.#peers = undefined
-        return void (effect.kind !== 'listed' && this.#listeners.emit(effect.kind, member.peer))
+        return void (effect.kind !== 'listed' && this.#shared.emit(effect.kind, member.peer))
       }
       case 'leave':
         this.#listed.delete(member)
         this.#peers = undefined
-        return void this.#listeners.emit('leave', member.peer)
+        return void this.#shared.emit('leave', member.peer)
       case 'silenced':
         return this.delivery.forget(effect.member, this.#isHidden(endpoint))
       case 'forgotten':
@@ -332,12 +291,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   #missed(connectionId?: string): void {
     if (connectionId === undefined) {
       // This can happen before `join()` resolves, so the event is deferred until the application adds a listener.
-      this.#hasMissedUnknownSender = !this.#listeners.has('missed')
-      return void (this.#state !== 'closed' && this.#listeners.emit('missed', undefined))
+      this.#hasMissedUnknownSender = ![...this.#shared.handles].some(({ listeners }) =>
+        listeners.has('missed'),
+      )
+      return void (this.#state !== 'closed' && this.#shared.emit('missed', undefined))
     }
     const member = this.#members.get(connectionId)
-    if (member !== undefined && !lacks(member.endpoint, DENIED.send))
-      this.#listeners.emit('missed', member.peer)
+    if (member !== undefined && !lacks(member.endpoint, DENIED.send)) this.#shared.emit('missed', member.peer)
   }
 
   /** Hides the endpoints that the application has blocked or a feature has excluded, and shows the others again. */
@@ -356,6 +316,12 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   // ---- presence ------------------------------------------------------------------------------------------------------
+
+  updatePresence(changes: Partial<Presence>): void {
+    this.#setPresence(changes)
+    this.#dispatch({ kind: 'ownPresenceChanged' })
+    this.#shared.emit('presence', this.#presence)
+  }
 
   #setPresence(changes: Partial<Presence>): void {
     this.#presence = mergePresence(this.#presence, changes)
@@ -443,11 +409,11 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   /** See `RoomAccess.emitFrom`. */
   emitFrom(
     from: Endpoint,
-    emit: (listeners: Listeners<RoomEvents<Presence>>, from: Peer<Presence>) => void,
+    emit: (listeners: Pick<Shared<RoomEvents<Presence>>, 'emit'>, from: Peer<Presence>) => void,
   ): void {
     this.#admitContent(
       from,
-      (peer) => emit(this.#listeners, peer),
+      (peer) => emit(this.#shared, peer),
       () => this.dropped('not-allowed'),
     )
   }
@@ -504,7 +470,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   async send(bytes: Uint8Array, { to, ...options }: OwnerSendOptions): Promise<Via> {
-    if (this.#state === 'closed') throw this.#closedError()
+    if (this.#state === 'closed') throw this.#shared.closedError()
     const { links } = this.#client
     links.messageAtMs = nowMs()
     if (options.reliable === false) {
@@ -539,7 +505,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   audience(): readonly Endpoint[] {
-    if (this.#state === 'closed') throw this.#closedError()
+    if (this.#state === 'closed') throw this.#shared.closedError()
     const { everyone } = this
     if (everyone.length > 0 || this.#state === 'connected') return everyone
     const hint = "Send it again when `room.state` is 'connected'."
@@ -558,7 +524,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   #endpointsOf(to: To): readonly KnownMember[] {
-    if (this.#state === 'closed') throw this.#closedError()
+    if (this.#state === 'closed') throw this.#shared.closedError()
     const { id, userId, connectionId } = addressOf(to)
     const member = this.#members.get(connectionId ?? '')
     if (member !== undefined && this.#isMember(member.endpoint.connectionId)) return [member.endpoint]
@@ -590,7 +556,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
    */
   pageHidden(): void {
     this.#sayGoodbye()
-    setTimeout(() => this.api.updatePresence({}), PAGE_GONE_MS)
+    setTimeout(() => this.updatePresence({}), PAGE_GONE_MS)
   }
 
   /**
@@ -613,10 +579,6 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     void this.#roster?.then((roster) => roster?.close())
     this.#channels.close(error)
     this.#client.features?.membersChanged()
-  }
-
-  #closedError(): WaypostError {
-    return new WaypostError('closed', `the room '${this.room}' is closed`)
   }
 }
 

@@ -5,7 +5,7 @@ import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { LAYERS } from '../../../protocol/private/directory.ts'
 import { configure } from '../../connections/index.ts'
 import { checkChoice, hostOf, type Waypost } from '../../core/index.ts'
-import { openDht } from '../../dht/index.ts'
+import { dhtOf } from '../../dht/index.ts'
 import { openPrivateRoutes } from '../../private/index.ts'
 import { openTopic } from '../../topics/index.ts'
 import { connect } from '../index.ts'
@@ -113,7 +113,7 @@ function downloadRoom(waypost: Waypost): Task {
   const start = async () => {
     const room = hostOf(waypost, 'peer').rooms.join(name)
     await room.wait()
-    await openDht(waypost).announce({ rooms: [name], mailbox: true })
+    await dhtOf(waypost).announce({ rooms: [name], mailbox: true })
     return { isOver: () => room.state === 'closed', stop: () => room.leave() }
   }
   return { kind: 'room', name, start }

@@ -5,7 +5,7 @@ import { CID } from 'multiformats/cid'
 import { encodeStateAsUpdate } from 'yjs'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { type FeatureHost, leaseClockMs, type Waypost } from '../../core/index.ts'
-import { extendDht, openDht } from '../../dht/index.ts'
+import { dhtOf, extendDht } from '../../dht/index.ts'
 import { openDocument } from '../../documents/index.ts'
 import type { KeepRequest } from './api.ts'
 import { MB } from './limits.ts'
@@ -118,10 +118,10 @@ export class StorageTasks {
   }
 
   async #keepContent(cid: string): Promise<RunningTask> {
-    const dht = openDht(this.#waypost)
+    const dht = dhtOf(this.#waypost)
     const tooLarge = new AbortController()
     const limits = { signal: tooLarge.signal, timeoutMs: CONTENT_TIMEOUT_MS }
-    const onProgress = ({ total = 0 }: { readonly total: number | undefined }) => {
+    const onProgress = (_: number, { total = 0 }: { readonly total: number | undefined }) => {
       try {
         if (total > CONTENT_MB_MAX * MB)
           throw new RangeError(`a content item must not exceed ${CONTENT_MB_MAX} MB`)

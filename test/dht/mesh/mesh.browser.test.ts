@@ -22,11 +22,7 @@ afterAll(async () => {
 /** Makes a DHT call, because the client joins the mesh when it first uses the DHT. */
 async function enters(peer: PageClient): Promise<void> {
   await peer.page.evaluate(
-    (id) =>
-      sdk
-        .openDht(tab.waypost)
-        .findPeer(id)
-        .catch(() => {}),
+    async (id) => (await sdk.openDht(tab.waypost)).findPeer(id).catch(() => {}),
     peer.id,
   )
 }
@@ -36,15 +32,11 @@ async function hasNeighbours(peer: PageClient, count: number): Promise<void> {
 }
 
 const publishes = ({ page }: PageClient, text: string) =>
-  page.evaluate((text) => sdk.openDht(tab.waypost).publish('news', text), text)
+  page.evaluate(async (text) => (await sdk.openDht(tab.waypost)).publish('news', text), text)
 
 const resolves = ({ page }: PageClient, owner: PageClient) =>
   page.evaluate(
-    (id) =>
-      sdk
-        .openDht(tab.waypost)
-        .resolve(id, 'news')
-        .catch((error) => String(error)),
+    async (id) => (await sdk.openDht(tab.waypost)).resolve(id, 'news').catch((error) => String(error)),
     owner.id,
   )
 

@@ -79,7 +79,10 @@ it('serves content after its owner has left, respects its disk limit, and accept
     return from.channel('keep').request(request, { to: peers.find(({ id }) => id === peer.waypost.id) ?? '' })
   }
   const bytes = randomBytes(300_000)
-  const [small, large] = [await openDht(owner).put(bytes), await openDht(owner).put(randomBytes(300_000))]
+  const [small, large] = [
+    await (await openDht(owner)).put(bytes),
+    await (await openDht(owner)).put(randomBytes(300_000)),
+  ]
   expect(await ask(stranger, { content: small })).toMatch(/not an admin/)
   expect(await ask(owner, { content: 'nonsense' })).toMatch(/^refused: expected/)
   expect(stateOf(small)).toBeUndefined()
@@ -93,7 +96,7 @@ it('serves content after its owner has left, respects its disk limit, and accept
 
   await owner.close()
   await expect.poll(() => peer.tasks.every(({ state }) => state === 'active')).toBe(true)
-  expect(bytes.equals(await openDht(await openNode(edge.url)).get(small))).toBe(true)
+  expect(bytes.equals(await (await openDht(await openNode(edge.url))).get(small))).toBe(true)
 })
 
 it('stops hosting a document that outgrows the disk limit', { tags: ['slow'] }, async () => {

@@ -102,8 +102,8 @@ export type Reach = 'edge' | 'link' | 'none'
 export type MembershipInput<Held> =
   | { readonly kind: 'arrived' | 'reachChanged'; readonly member: string; readonly reach: Reach }
   | { readonly kind: 'departed'; readonly member: string; readonly hasLeft: boolean }
-  /** The member's user or rights have changed. */
-  | { readonly kind: 'accessChanged'; readonly member: string }
+  /** The member's user, rights or path have changed. */
+  | { readonly kind: 'detailsChanged'; readonly member: string }
   /** We have entered or re-entered the room, and have its roster. */
   | { readonly kind: 'entered' }
   /** Our socket is lost, so we are not notified of new members. */
@@ -246,7 +246,7 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
         return this.#reachChanged(member, input.reach)
       case 'departed':
         return this.#departed(member, input.hasLeft, nowMs)
-      case 'accessChanged':
+      case 'detailsChanged':
         return this.#update(member)
       case 'presence':
         return this.#presence(member, input)

@@ -1,0 +1,161 @@
+// The life cycle of everything that an application opens: rooms, topics, documents, agreements and so on.
+//
+// A `Shared` stands for the thing itself, of which a client has one per name. Each `join` or `open…` call adds an `OpenHandle` to it. The
+// handle owns what its caller has added (listeners and pending calls), and closing it removes only those. Closing the last handle releases
+// the thing. Rooms use these classes directly, and features use them through `openHandle` (host/open-handle.ts).
+
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { withDeadline } from '../../../protocol/core/base/promises.ts'
+import type { CallOptions, Handle, HandleEvents, HandleState, On } from '../api.ts'
+import { Listeners } from './listeners.ts'
+import { checkOptions } from './options.ts'
+
+/** How long the calls that are pending on a closed handle may take to finish, so that `send()` followed by `close()` still delivers. */
+const FINISH_MS = 1_000
+
+export type HandleOf<Events> = Omit<Handle, 'on'> & { readonly on: On<Events> }
+
+type Call = (...args: unknown[]) => Promise<unknown>
+
+export class Shared<Events extends HandleEvents> {
+  state: HandleState = 'connecting'
+  error: WaypostError | undefined
+  /** The handles on which `close()` has not been called. */
+  readonly handles = new Set<OpenHandle<Events>>()
+  /** Set by `end`. It resolves once the thing has been released. */
+  released: Promise<unknown> | undefined
+  /** Names the thing in error messages, as in "the room 'lobby'". */
+  readonly title: string
+  readonly events: readonly (keyof Events & string)[]
+  readonly #release: (error?: WaypostError) => unknown
+
+  constructor(title: string, events: Shared<Events>['events'], release: (error?: WaypostError) => unknown) {
+    this.title = title
+    this.events = [...events, 'state']
+    this.#release = release
+  }
+
+  /** Reports a change to all handles. Nothing is reported after `closed`. */
+  setState(state: HandleState, error?: WaypostError): void {
+    if (this.state === 'closed') return
+    this.state = state
+    this.error = error
+    // The fields are read again for each handle, because a listener may have changed them.
+    for (const handle of this.handles) handle.setState(this.state, this.error)
+  }
+
+  readonly emit = ((event, ...args) =>
+    [...this.handles].flatMap((handle) =>
+      handle.signal.aborted ? [] : handle.listeners.emit(event, ...args),
+    )) as Listeners<Events>['emit']
+
+  /** Releases the thing and closes all handles. `error` is undefined if the application asked for this. */
+  end(error?: WaypostError): Promise<unknown> {
+    if (this.released === undefined) {
+      const { promise, resolve } = Promise.withResolvers()
+      this.released = promise
+      // Release first, because a `state` listener may open the thing again.
+      resolve(this.#release(error))
+      this.setState('closed', error)
+    }
+    return this.released
+  }
+
+  closedError(cause = this.error): WaypostError {
+    return new WaypostError('closed', `${this.title} is closed`, { cause, hint: 'Open it again.' })
+  }
+}
+
+export class OpenHandle<Events extends HandleEvents = HandleEvents> {
+  readonly listeners: Listeners<Events>
+  readonly #closing = new AbortController()
+  /** Aborted when the handle closes. Its reason is the `closed` error that further calls throw. */
+  readonly signal = this.#closing.signal
+  /** Called shortly after a listener has been added, to emit the events that were waiting for one. */
+  onListener = () => {}
+  readonly #shared: Shared<Events>
+  readonly #cleanups = new Set<() => void>()
+  readonly #pending = new Map<AbortController, Promise<unknown>>()
+  #api: Pick<Handle, 'state' | 'error'>
+  #finished: Promise<unknown> | undefined
+
+  constructor(shared: Shared<Events>) {
+    this.#shared = shared
+    this.#api = { state: shared.state, error: shared.error }
+    this.listeners = new Listeners('handle', shared.events)
+    shared.handles.add(this)
+  }
+
+  /** Adds the members of `Handle` to the object that the application gets. */
+  expose<Api extends object>(api: Api): Api & HandleOf<Events> {
+    const close = () => this.close()
+    const on: On<Events> = (event, listener) => {
+      queueMicrotask(this.onListener)
+      return this.listeners.add(event, listener)
+    }
+    const exposed = Object.assign(api, this.#api, {
+      signal: this.signal,
+      on,
+      close,
+      [Symbol.asyncDispose]: close,
+    })
+    this.#api = exposed
+    return exposed
+  }
+
+  /**
+   * Ties asynchronous methods to this handle, so that they reject with `closed` once it has closed. `calls` maps each method's name to the
+   * index of its `options` argument, through which the method receives a signal.
+   */
+  guard<Api extends object>(api: Api, calls: { readonly [Name in keyof Api]?: number }): Api {
+    const methods = api as Record<string, Call>
+    for (const [name, index] of Object.entries(calls) as [string, number][]) {
+      const method = methods[name] as Call
+      methods[name] = async (...args) => {
+        this.signal.throwIfAborted()
+        const options = args[index] as CallOptions | undefined
+        checkOptions(name, options, Object.keys(options ?? {})) // The method itself rejects unknown options.
+        const call = new AbortController()
+        const signal = options?.signal ? AbortSignal.any([options.signal, call.signal]) : call.signal
+        args[index] = { ...options, signal }
+        const result = method(...args)
+        this.#pending.set(call, result)
+        try {
+          return await result
+        } catch (error) {
+          throw call.signal.reason ?? error
+        } finally {
+          this.#pending.delete(call)
+        }
+      }
+    }
+    return api
+  }
+
+  /** Runs `cleanup` when the handle closes. Returns a function that runs it earlier instead. */
+  own(cleanup: () => void): () => void {
+    if (this.signal.aborted) cleanup()
+    else this.#cleanups.add(cleanup)
+    return () => void (this.#cleanups.delete(cleanup) && cleanup())
+  }
+
+  setState(state: HandleState, error?: WaypostError): void {
+    if (this.signal.aborted || (state === this.#api.state && error === this.#api.error)) return
+    Object.assign(this.#api, { state, error })
+    if (state === 'closed') {
+      this.#closing.abort(this.#shared.closedError(error))
+      for (const cleanup of this.#cleanups) cleanup()
+      this.#finished = withDeadline(Promise.allSettled(this.#pending.values()), FINISH_MS, () => {
+        for (const call of this.#pending.keys()) call.abort(this.signal.reason)
+      })
+    }
+    ;(this.listeners as Listeners<HandleEvents>).emit('state', state, error)
+  }
+
+  async close(error?: WaypostError): Promise<void> {
+    const shared = this.#shared
+    if (shared.handles.delete(this) && shared.handles.size === 0) void shared.end(error)
+    this.setState('closed', error)
+    await Promise.all([shared.released, this.#finished])
+  }
+}

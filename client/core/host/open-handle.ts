@@ -1,0 +1,129 @@
+// Implements the `open…` functions of features, so that they all share, wait, fail and close in the same way (see base/handles.ts).
+
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { CallOptions, Handle, HandleEvents } from '../api.ts'
+import { type HandleOf, OpenHandle, Shared } from '../base/handles.ts'
+import { within } from '../base/within.ts'
+import type { FeatureHost } from './feature-host.ts'
+
+/** The shared side of a feature's handles. The feature reports to it with `setState`, `emit` and `end`. */
+export interface Resource<Events extends HandleEvents> extends Shared<Events> {
+  /** Aborted when the resource ends, with the error that pending work should reject with. */
+  readonly closed: AbortSignal
+  /** Set by `create`. It runs when the resource ends, and reopening waits for its promise. */
+  onEnd?: (error?: WaypostError) => unknown
+  /** Set by `create`, if it can say why opening is taking too long. */
+  timeoutError?: (timeoutMs: number | undefined) => Error
+}
+
+export interface Opening<Events extends HandleEvents, Thing, Api> {
+  /** Names the thing in error messages, as in "the topic 'news'". */
+  readonly title: string
+  /** Calls with the same key share one thing. */
+  readonly key: string | Promise<string>
+  readonly events: readonly (keyof Events & string)[]
+  readonly limits: CallOptions
+  /** Options that belong to the thing rather than to a handle. Those that are not undefined must equal the ones it was created with. */
+  readonly settings?: Readonly<Record<string, unknown>>
+  /** A handle whose closing also closes the new one, such as the room of an agreement. */
+  readonly parent?: Pick<Handle, 'signal' | 'error'> | undefined
+  /** Creates the thing, and resolves once it is usable. It needs no timeout, because the resource ends when all callers have given up. */
+  create(resource: Resource<Events>): Promise<Thing>
+  /** Builds the feature's part of one handle. */
+  api(thing: Thing, handle: OpenHandle<Events>): Api | Promise<Api>
+}
+
+interface Entry {
+  readonly resource: Pick<Resource<HandleEvents>, 'state' | 'released' | 'closed' | 'end' | 'timeoutError'>
+  readonly settings: Readonly<Record<string, unknown>>
+  thing?: Promise<unknown>
+}
+
+const entriesByHost = new WeakMap<FeatureHost, Map<string, Entry>>()
+
+/**
+ * Opens a handle on the thing that `key` names, and creates the thing unless it is already open.
+ *
+ * @example
+ * return openHandle(host, {
+ *   title: `the poll '${name}'`, key: name, events: ['vote'], limits: options,
+ *   create: (resource) => Poll.start(host, name, resource),
+ *   api: (poll, handle) => handle.guard({ vote: (choice, options) => poll.vote(choice, options) }, { vote: 1 }),
+ * })
+ */
+export function openHandle<Events extends HandleEvents, Thing, Api extends object>(
+  host: FeatureHost,
+  opening: Opening<Events, Thing, Api>,
+): Promise<Api & HandleOf<Events>> {
+  const { title, limits, parent, settings = {} } = opening
+  const entries = entriesOf(host)
+  const keyFound = Promise.resolve(opening.key)
+  keyFound.catch(() => {}) // It is awaited below, unless the call has already failed.
+  let entry: Entry | undefined
+  const open = async (ended: AbortSignal): Promise<Api & HandleOf<Events>> => {
+    const key = await keyFound
+    while (entries.get(key)?.resource.released) await entries.get(key)?.resource.released
+    ended.throwIfAborted()
+    const known = entries.get(key)?.resource.state === 'closed' ? undefined : entries.get(key)
+    for (const [name, value] of Object.entries(settings))
+      if (known && value !== undefined && value !== known.settings[name])
+        throw new TypeError(`${title} is already open with another \`${name}\`; pass the same one each time`)
+    entry = known ?? { resource: newResource(opening, entries, key), settings }
+    entries.set(key, entry)
+    const resource = entry.resource as Resource<Events>
+    const handle = new OpenHandle(resource)
+    ended.addEventListener('abort', () => void handle.close())
+    parent?.signal.addEventListener('abort', () => void handle.close(parent.error), { signal: handle.signal })
+    entry.thing ??= within(title, { timeoutMs: Infinity, closed: resource.closed }, () =>
+      opening.create(resource),
+    )
+    try {
+      return handle.expose(await opening.api((await entry.thing) as Thing, handle))
+    } catch (error) {
+      await entry.thing.catch((failure) => void resource.end(failure))
+      const hasFailed = resource.released !== undefined
+      await handle.close()
+      // The first caller may have failed for a reason of its own, such as a used invitation, so we try again with our arguments.
+      if (known && hasFailed) return open(ended)
+      throw error
+    }
+  }
+  const closed = parent ? AbortSignal.any([host.signal, parent.signal]) : host.signal
+  const late = () => entry?.resource.timeoutError?.(limits.timeoutMs)
+  return within(
+    `opening ${title}`,
+    { timeoutMs: limits.timeoutMs, signal: limits.signal, closed, late },
+    open,
+  )
+}
+
+function newResource<Events extends HandleEvents>(
+  { title, events }: Pick<Opening<Events, unknown, unknown>, 'title' | 'events'>,
+  entries: Map<string, Entry>,
+  key: string,
+): Resource<Events> {
+  const closing = new AbortController()
+  const release = async (error?: WaypostError) => {
+    closing.abort(error ?? resource.closedError())
+    try {
+      await resource.onEnd?.(error)
+    } finally {
+      if (entries.get(key)?.resource === resource) entries.delete(key)
+    }
+  }
+  const resource: Resource<Events> = Object.assign(new Shared(title, events, release), {
+    closed: closing.signal,
+  })
+  return resource
+}
+
+function entriesOf(host: FeatureHost): Map<string, Entry> {
+  const known = entriesByHost.get(host)
+  if (known !== undefined) return known
+  const entries = new Map<string, Entry>()
+  entriesByHost.set(host, entries)
+  const endAll = () => Promise.all([...entries.values()].map(({ resource }) => resource.end()))
+  host.signal.addEventListener('abort', endAll)
+  host.onClose(endAll)
+  return entries
+}

@@ -1,0 +1,62 @@
+// Connects an open document to its handles.
+//
+// A Y.Doc cannot refuse an edit, so closing needs more care than elsewhere. When a document closes by itself, for example because the
+// user's login has ended, an editor is usually still attached to it. Its edits are therefore saved on the device until the application calls
+// `close()`. An edit after that call is lost, and is reported as an uncaught error.
+
+import type { Transaction } from 'yjs'
+import type { Handle, OpenHandle, Resource } from '../core/index.ts'
+import type { DocumentEvents, SharedDocument } from './api.ts'
+import { reportUncaught } from './open-documents.ts'
+import type { SyncedDocument } from './synced-document.ts'
+
+export type DocumentApi = Omit<SharedDocument, keyof Handle>
+
+/** The document that most recently used each Y.Doc. */
+const users = new WeakMap<object, SyncedDocument>()
+
+/** `ownsDoc` is false if the application supplied the Y.Doc. It may go on using such a Y.Doc after the document has closed. */
+export function reportTo(
+  resource: Resource<DocumentEvents>,
+  document: SyncedDocument,
+  ownsDoc: boolean,
+): void {
+  const { doc } = document
+  users.set(doc, document)
+  const report = () => {
+    const waiting = resource.state === 'connecting' ? 'connecting' : 'reconnecting'
+    resource.setState(document.hasEnded ? 'closed' : document.synced ? 'connected' : waiting, document.error)
+  }
+  const reportLateEdit = (_update: unknown, _origin: unknown, _doc: unknown, { local }: Transaction) => {
+    if (!local) return
+    doc.off('update', reportLateEdit)
+    if (users.get(doc) === document) reportUncaught(resource.closedError())
+  }
+  document.on('status', report)
+  report()
+  doc.once('destroy', () => void resource.end())
+  resource.onEnd = () => document.close(() => ownsDoc && doc.on('update', reportLateEdit))
+  if (resource.closed.aborted) void resource.onEnd()
+}
+
+export function apiOf(document: SyncedDocument, handle: OpenHandle<DocumentEvents>): DocumentApi {
+  const api: DocumentApi = {
+    id: document.id,
+    doc: document.doc,
+    awareness: document.awareness,
+    url: document.url,
+    get role() {
+      return document.role
+    },
+    get synced() {
+      return document.synced && !handle.signal.aborted
+    },
+    get saved() {
+      return document.saved
+    },
+    members: handle.guard({ ...document.members }, { invite: 1, remove: 1 }),
+  }
+  handle.own(document.on('status', () => handle.listeners.emit('status', api as SharedDocument)))
+  handle.own(document.on('members', (members) => handle.listeners.emit('members', members)))
+  return api
+}
