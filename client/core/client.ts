@@ -389,10 +389,10 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     this.parts.failures.isClosed = true
     for (const stop of this.#stopWatching) stop()
     clearTimeout(this.#loadTimer)
-    this.features?.abort()
+    this.features?.abort(error)
     // Rooms stop receiving now, but keep their sockets open until the peers have been notified that our streams have ended.
     const streams = this.streams?.close()
-    for (const view of this.views.values()) void view.close(streams)
+    for (const view of this.views.values()) void view.close(streams, error)
     for (const room of this.rooms.values()) void room.leave(streams)
     await Promise.all([streams, ...this.#leaving.values()])
     await this.features?.close()

@@ -87,8 +87,8 @@ export interface ClientFeatures {
   hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void
   linkChanged(link: PeerLink): void
   membersChanged(): void
-  /** Called when the client starts closing. */
-  abort(): void
+  /** Called when the client starts closing. `cause` is set unless the application asked for that. */
+  abort(cause?: unknown): void
   /** Resolves when all features have saved their state. */
   close(): Promise<void>
 }

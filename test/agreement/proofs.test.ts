@@ -167,7 +167,9 @@ it("still requires approval of a proposal in a room, even if the edge claims the
   const ledger = new Ledger({ ...founding, value: [bob, ...epoch.members] })
   const given: unknown[] = []
   const member = { machine: { self: cy, ledger }, dispatch: (input: unknown) => given.push(input) }
-  const proposals = new Proposals(undefined as never, member as never, () => false)
+  const proposals = new Proposals(undefined as never, member as never)
+  proposals.addHandle({ own: (cleanup) => cleanup }, () => false)
+  await Promise.resolve()
   await proposals.requestApproval({ ...vertex, proposer: bob })
   expect(given).toEqual([{ kind: 'refused', vertex: vertex.id }])
 })

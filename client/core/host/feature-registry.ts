@@ -255,9 +255,9 @@ class FeatureRegistry implements ClientFeatures {
     for (const handler of this.#memberHandlers) handler()
   }
 
-  abort(): void {
+  abort(cause?: unknown): void {
     this.#early.close()
-    this.#closing.abort(new WaypostError('closed', 'this Waypost is closed'))
+    this.#closing.abort(new WaypostError('closed', 'this Waypost is closed', { cause }))
   }
 
   async close(): Promise<void> {

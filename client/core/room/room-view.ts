@@ -541,12 +541,12 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   // ---- closing -------------------------------------------------------------------------------------------------------
 
   /** The socket stays open until our last messages have been delivered and `sending` has settled, for at most a second. */
-  async close(sending?: Promise<void>): Promise<void> {
+  async close(sending?: Promise<void>, error?: WaypostError): Promise<void> {
     if (this.#state === 'closed') return
     this.#sayGoodbye()
     // Release the room's name first, because a `state` listener may join the room again.
     const leaving = this.#active.leave(Promise.all([this.delivery.flush(), sending]))
-    this.stateChanged('closed')
+    this.stateChanged('closed', error)
     await leaving
   }
 
