@@ -3,15 +3,27 @@
 import { checkProof, passwordTag } from '../../protocol/agreement/crypto/signatures.ts'
 import { NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { roomPasswordKey } from '../../protocol/core/crypto/room-password.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { configure } from '../connections/index.ts'
-import { accessOf, checkOptions, type FeatureHost, hostOf, oncePerMicrotask, openSuite, type Room, type Waypost, type Handle, openHandle, type RoomAccess } from '../core/index.ts'
-import type { Agreement, AgreementOptions, VerifiedDecision, AgreementEvents } from './api.ts'
+import {
+  accessOf,
+  checkOptions,
+  type FeatureHost,
+  type Handle,
+  hostOf,
+  oncePerMicrotask,
+  openHandle,
+  openSuite,
+  type Room,
+  type RoomAccess,
+  type Waypost,
+} from '../core/index.ts'
+import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } from './api.ts'
 import { checkMembers } from './members.ts'
 import { OpenAgreement, type Scope } from './open-agreement.ts'
 import { isPeerList, proposalOf, timeoutError } from './proposals.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 
 export type {
   Agreement,

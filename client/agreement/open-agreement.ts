@@ -2,7 +2,13 @@
 // API on top of the member machine.
 
 import { isSignedFor, roomHash, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
-import { decodeVertex, EDGE_FRAME, encodeMessage, idBytes, type Welcome } from '../../protocol/agreement/crypto/wire.ts'
+import {
+  decodeVertex,
+  EDGE_FRAME,
+  encodeMessage,
+  idBytes,
+  type Welcome,
+} from '../../protocol/agreement/crypto/wire.ts'
 import type { Ledger } from '../../protocol/agreement/ledger.ts'
 import { AGREEMENT_PING_MS } from '../../protocol/agreement/limits.ts'
 import { agreementObjectName, NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
@@ -14,7 +20,17 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED, FRAME, REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
-import { type CallOptions, checkOptions, type Endpoint, type FeatureHost, type FeatureSocket, type Waypost, type Handle, type OpenHandle, type Resource } from '../core/index.ts'
+import {
+  type CallOptions,
+  checkOptions,
+  type Endpoint,
+  type FeatureHost,
+  type FeatureSocket,
+  type Handle,
+  type OpenHandle,
+  type Resource,
+  type Waypost,
+} from '../core/index.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, Decision } from './api.ts'
 import { Member, type Report } from './member.ts'
 import { checkMembers, idsOf, isThisDevice, listOf } from './members.ts'
@@ -262,13 +278,16 @@ export class OpenAgreement {
   }
 
   /** Returns the methods of one handle. Throws unless this is the agreement that the caller expects. */
-  api(
-    { id, members, approve }: AgreementOptions,
+  async api(
+    options: AgreementOptions,
     handle: OpenHandle<AgreementEvents>,
   ): Promise<Omit<Agreement, keyof Handle>> {
     const { member, proposals } = this.#parts as { member: Member; proposals: Proposals }
     const { ledger } = member.machine
-    if ((options.id ?? ledger.founding.id) !== ledger.founding.id || !(await this.#hasFirstMembers(ledger.founding, options)))
+    if (
+      (options.id ?? ledger.founding.id) !== ledger.founding.id ||
+      !(await this.#hasFirstMembers(ledger.founding, options))
+    )
       throw this.#unexpectedError('a different')
     proposals.addHandle(handle, options.approve)
     const propose = (what: string, content: Content, callOptions: CallOptions = {}) => {

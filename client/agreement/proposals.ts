@@ -10,7 +10,14 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
-import { type CallOptions, type FeatureHost, Listeners, within, type OpenHandle, oncePerMicrotask } from '../core/index.ts'
+import {
+  type CallOptions,
+  type FeatureHost,
+  Listeners,
+  type OpenHandle,
+  oncePerMicrotask,
+  within,
+} from '../core/index.ts'
 import type { AgreementOptions, Decision, Proposal } from './api.ts'
 import type { Member } from './member.ts'
 

@@ -355,7 +355,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
 
   pathChanged(link: PeerLink): void {
     this.features?.linkChanged(link)
-    for (const view of this.views.values()) view.refresh(link.connectionId)
+    for (const view of this.views.values()) view.pathChanged(link.connectionId)
     this.#statusChanged()
     if (!link.isReachable && !link.isKnown) this.endpointLeft(link)
   }

@@ -93,7 +93,9 @@ export async function openDocument(
       return document
     },
     api: async (document, handle) => {
-      // The caller that opened the document first may have had no initial content.
+      const { invitation } = (await found).access
+      // The caller that opened the document first may have had no invitation to a higher role, or no initial content.
+      if (invitation && document.doc !== settings.doc) document.acceptInvitation(invitation)
       if (
         settings.initial &&
         !settings.url &&

@@ -101,6 +101,11 @@ export class SyncedDocument {
 
   readonly on: On<Events> = (event, listener) => this.#listeners.add(event, listener)
 
+  acceptInvitation(invitation: Replica['membership']['invitation']): void {
+    this.#replica.membership.invitation = invitation
+    void this.#replica.log.sendDue()
+  }
+
   /** Emits `members` and `status` events if anything has changed since the last call. */
   report(): void {
     const before = this.#reported

@@ -171,13 +171,11 @@ it('halts while over a third of the members are offline, and resumes when one re
 it('explains how to fix invalid calls, a room that does not have agreements enabled, and a full log', async () => {
   const {
     clients: [waypost],
-    rooms: [room],
     agreements: [agreement],
   } = await agree(1)
   await expect(openAgreement(await waypost.join('unlisted'))).rejects.toThrow(
     /add it to the setting AGREEMENT_ROOMS/,
   )
-  await expect(openAgreement(room)).rejects.toThrow(/already open/)
   await expect(agreement.propose('members', [])).rejects.toThrow(/use updateMembers/)
   const crowd = Array.from({ length: 501 }, () => peerIdText(crypto.getRandomValues(new Uint8Array(32))))
   await expect(agreement.updateMembers(crowd)).rejects.toThrow(/1 to 500 members, not 501/)

@@ -61,7 +61,7 @@ it('explains how to fix invalid arguments', async () => {
   const [compute] = all
   const failures: [() => Promise<unknown>, string][] = [
     [() => openCompute(clients[0] as never), 'must be a room'],
-    [() => openCompute(rooms[0]!), 'is already open in'],
+    [() => openCompute(rooms[0]!, { workers: 3 }), 'is already open with'],
     [() => openCompute(rooms[0]!, { worker: {} as never }), 'worker must be a function'],
     [() => compute.average([1, Number.NaN]), 'vector[1] is NaN'],
     [() => compute.average(new Float64Array(1) as never), 'must be a Float32Array'],

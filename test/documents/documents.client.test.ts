@@ -58,6 +58,7 @@ async function appendEntry(waypost: Waypost, link: string, content: string): Pro
   const document = await openDocument(waypost, link)
   await synced(document)
   body(document).insert(body(document).length, content)
+  await saved(document)
   await document.close()
 }
 

@@ -36,7 +36,10 @@ it('a document reports a refusal from token() once, and only retries when it is 
   const document = await openDocument(waypost, 'notes')
   await expect.poll(() => document.error?.code).toBe('not-allowed')
   expect(document.error).toMatchObject({ code: 'not-allowed', message: expect.stringContaining('403') })
-  await expect(document.members.invite('read')).rejects.toBe(document.error)
+  await expect(document.members.invite('read')).rejects.toMatchObject({
+    code: 'closed',
+    cause: document.error,
+  })
   expect(await codeOf(hostOf(waypost, 'test').edge.fetch('v1/turn', { withPass: true }))).toBe('not-allowed')
   expect(endpoint.requests).toBe(1)
   await document.close()

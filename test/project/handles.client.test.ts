@@ -14,7 +14,7 @@ import { LocalEdge } from '../support/local-edge.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {
-  edge = await LocalEdge.start({ vars: { AGREEMENT_ROOMS: 'room *' } })
+  edge = await LocalEdge.start({ vars: { AGREEMENT_ROOMS: 'room *', AGREEMENT_PASSWORD_ROOMS: 'room *' } })
 })
 afterAll(() => edge.stop())
 

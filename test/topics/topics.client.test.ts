@@ -204,7 +204,7 @@ it('keeps a second handle to a topic open after the first closes, and requires a
   const [ada, bob] = await pair()
   const second = await openTopic(bob.waypost, bob.topic.name)
   const schema = { '~standard': { validate: (value: unknown) => ({ value }) } }
-  await expect(openTopic(bob.waypost, second.name, { schema })).rejects.toThrow(/another schema/)
+  await expect(openTopic(bob.waypost, second.name, { schema })).rejects.toThrow(/another `schema`/)
   await bob.topic.close()
   await ada.topic.send('still here')
   expect(await new Promise((resolve) => second.on('message', resolve))).toBe('still here')

@@ -10,8 +10,20 @@ import { LINK_MESSAGE_BYTES_MAX, LINK_TTL_MS } from '../../../protocol/core/link
 import { POSITION_BYTES_MAX } from '../../../protocol/core/room/delivery/messages.ts'
 import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
-import type { CallOptions, ChannelEvents, ChannelOptions, Contact, MailReceipt, Receipt, RoomChannel, Schema, SendOptions, To } from '../api.ts'
+import type {
+  CallOptions,
+  ChannelEvents,
+  ChannelOptions,
+  Contact,
+  MailReceipt,
+  Receipt,
+  RoomChannel,
+  Schema,
+  SendOptions,
+  To,
+} from '../api.ts'
 import { nowMs, setAlarm, wallClockMs } from '../base/clock.ts'
+import type { OpenHandle } from '../base/handles.ts'
 import { loadFailed } from '../base/lazy-code.ts'
 import { FAILED, isThenable, Listeners, report } from '../base/listeners.ts'
 import { checkChoice, checkOptions } from '../base/options.ts'
@@ -19,7 +31,6 @@ import type { Endpoint } from '../base/types.ts'
 import type { Handling } from '../link/peer-link.ts'
 import { type ChannelMessage, type ChannelOwner, type ReceivedMessage, reject } from './messages.ts'
 import type { IncomingStream } from './transfers.ts'
-import type { OpenHandle } from '../base/handles.ts'
 
 interface SentRequest {
   /** The only endpoint whose reply is accepted. */

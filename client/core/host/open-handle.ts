@@ -122,7 +122,8 @@ function entriesOf(host: FeatureHost): Map<string, Entry> {
   if (known !== undefined) return known
   const entries = new Map<string, Entry>()
   entriesByHost.set(host, entries)
-  const endAll = () => Promise.all([...entries.values()].map(({ resource }) => resource.end(host.signal.reason.cause)))
+  const endAll = () =>
+    Promise.all([...entries.values()].map(({ resource }) => resource.end(host.signal.reason.cause)))
   host.signal.addEventListener('abort', endAll)
   host.onClose(endAll)
   return entries

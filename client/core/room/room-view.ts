@@ -9,23 +9,33 @@ import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { type Departure, type KnownMember, lacks } from '../../../protocol/core/room/client/roster.ts'
-import { type MembershipEffect, type MembershipInput, MembershipMachine, type Reach } from '../../../protocol/core/room/membership/machine.ts'
+import {
+  type MembershipEffect,
+  type MembershipInput,
+  MembershipMachine,
+  type Reach,
+} from '../../../protocol/core/room/membership/machine.ts'
 import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
-import type { HandleState, Peer, PeerState, Room, RoomEvents, To, Via, Handle } from '../api.ts'
+import type { Handle, HandleState, Peer, PeerState, Room, RoomEvents, To, Via } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
+import { OpenHandle, Shared } from '../base/handles.ts'
 import { loadPersistently } from '../base/lazy-code.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
 import { checkOptions } from '../base/options.ts'
 import { addressOf, belongsTo, contactOf, type Endpoint } from '../base/types.ts'
 import { Channels, isReservedChannel } from '../channels/channels.ts'
-import { type ChannelOwner, type OwnerSendOptions, type ReceivedMessage, reject } from '../channels/messages.ts'
+import {
+  type ChannelOwner,
+  type OwnerSendOptions,
+  type ReceivedMessage,
+  reject,
+} from '../channels/messages.ts'
 import type { IncomingStream } from '../channels/transfers.ts'
 import type { ClientFeatures } from '../extensions.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { ActiveRoom, RoomObserver } from './active-room.ts'
 import { type DeliveryClient, RoomDelivery } from './room-delivery.ts'
 import type { RosterPresence } from './roster-presence.ts'
-import { OpenHandle, Shared } from '../base/handles.ts'
 
 /** Maximum size of a peer's presence data. The data is sent in full with each change, and must fit into the room's roster. */
 const PRESENCE_BYTES_MAX = 960
@@ -184,7 +194,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     const reach = reachOf(endpoint)
     this.delivery.reachChanged(endpoint.connectionId, reach)
     this.#dispatch({ kind: 'reachChanged', member: endpoint.connectionId, reach })
-    this.refresh(endpoint.connectionId)
+    this.pathChanged(endpoint.connectionId)
   }
 
   returned(endpoint: KnownMember): void {
@@ -193,12 +203,17 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   described(endpoint: KnownMember): void {
-    this.refresh(endpoint.connectionId)
+    this.#refresh(endpoint.connectionId)
     this.#readRoster(endpoint)
   }
 
+  /** Waits for a microtask, because a member also loses its path just before it leaves, which deserves no `update`. */
+  pathChanged(member: string): void {
+    queueMicrotask(() => this.#refresh(member))
+  }
+
   /** Emits `update` if the member's path, user or rights differ from its snapshot. */
-  refresh(member: string): void {
+  #refresh(member: string): void {
     const known = this.#members.get(member)
     if (known === undefined || !this.#listed.has(known) || !this.#isMember(member)) return
     const { peer, access, endpoint } = known
@@ -227,7 +242,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
       this.#isMember(connectionId) && this.#client.links.all.get(connectionId)?.isDirectAlive === true
     if (connection.machine.roster.of(connectionId)?.isLinked === !isLinked)
       connection.dispatch({ kind: 'linked', connectionId, isLinked })
-    this.refresh(connectionId)
+    this.pathChanged(connectionId)
   }
 
   stateChanged(state: HandleState, error?: WaypostError): void {
@@ -240,7 +255,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     }
     for (const endpoint of this.everyone)
       if (state === 'reconnecting') this.reachChanged(endpoint)
-      else this.refresh(endpoint.connectionId)
+      else this.pathChanged(endpoint.connectionId)
     if (state === this.#state) this.#shared.setState(state, error)
   }
 

@@ -88,14 +88,13 @@ describe('presence', () => {
 })
 
 describe('a room', () => {
-  it('is the same object when it is joined again by name', async () => {
+  it('is entered once, however often it is joined', async () => {
     const waypost = await openClient(edge.url)
     const name = newRoom()
-    const rooms = await Promise.all(Array.from({ length: 20 }, () => waypost.join(name)))
-    expect(new Set(rooms).size).toBe(1)
+    await Promise.all(Array.from({ length: 20 }, () => waypost.join(name)))
     const other = await (await openClient(edge.url)).join<Person>(name)
     expect(other.peers.length).toBe(1)
-    expect(await waypost.join<Person>(name, { presence: { name: 'Ada' } })).toBe(rooms[0])
+    await waypost.join<Person>(name, { presence: { name: 'Ada' } })
     await expect.poll(() => other.peers[0]?.presence.name).toBe('Ada')
   })
 
