@@ -204,6 +204,7 @@ export class Workload {
       case 'broadcast':
         return this.#room && this.#broadcast(this.#room)
       case 'presence':
+        if (this.#room?.state === 'closed') return
         return this.#room?.updatePresence({ version: ++this.#presenceVersion })
       case 'mail':
         return this.#mail()

@@ -75,7 +75,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     await sees(ada.room, ['Bob'])
     await sees(room, ['Ada'])
     await expect.poll(() => inbox).toEqual(['hello'])
-    expect(await bob.join(name, { password })).toBe(room)
+    expect((await bob.join(name, { password })).peers).toBe(room.peers)
     expect(await codeOf(bob.join(name, { password: 'wrong' }))).toBe('wrong-password')
     await expect(bob.join(newRoom(), { password: '' })).rejects.toThrow(TypeError)
   })

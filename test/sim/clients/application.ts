@@ -199,7 +199,7 @@ export class Membership {
   updatePresence(): void {
     const version = ++this.client.presenceVersion
     this.client.log(`updatePresence(${version}) in ${this.name}`)
-    this.room?.updatePresence({ version })
+    if (this.room?.state !== 'closed') this.room?.updatePresence({ version })
   }
 
   leave(): void {
