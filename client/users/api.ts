@@ -19,6 +19,8 @@ export interface Device {
   readonly id: string
   /** The browser and the system, such as 'Firefox on Android', as the device reported them. */
   readonly name: string
+  /** The `loginId` of the token with which the device last connected, if your tokens have one. */
+  readonly loginId?: string
   readonly isCurrent: boolean
   readonly enrolledAt: Date
   /** When the device last connected, to within an hour. For a device that stays connected, it is updated once a day. */
@@ -45,21 +47,18 @@ export async function findUser(waypost: Waypost, userId: string): Promise<User> 
  * for (const { name, seenAt } of await listDevices(waypost)) console.log(`${name}, last seen ${seenAt}`)
  */
 export async function listDevices(waypost: Waypost): Promise<Device[]> {
-  type Listed = Pick<Device, 'id' | 'name'> & { enrolledAtMs: number; seenAtMs: number }
+  type Listed = Pick<Device, 'id' | 'name' | 'loginId'> & { enrolledAtMs: number; seenAtMs: number }
   const { devices } = await request<{ devices: Listed[] }>(
     persistentHost(waypost, 'listDevices').edge,
     'v1/devices',
   )
   const current = await usersOf(waypost).deviceId()
-  return devices.map(({ id, name, enrolledAtMs, seenAtMs }) => {
-    return {
-      id,
-      name,
-      isCurrent: id === current,
-      enrolledAt: new Date(enrolledAtMs),
-      seenAt: new Date(seenAtMs),
-    }
-  })
+  return devices.map(({ enrolledAtMs, seenAtMs, ...device }) => ({
+    ...device,
+    isCurrent: device.id === current,
+    enrolledAt: new Date(enrolledAtMs),
+    seenAt: new Date(seenAtMs),
+  }))
 }
 
 /**

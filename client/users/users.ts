@@ -156,25 +156,21 @@ export class Users {
     if (client.replace === undefined && (stored !== undefined || !client.hasToken)) return
     const attempts = edges.configured.map((edge) => this.#enrol(edge))
     // One edge is enough, so that an application can start while another one is down.
-    const first = Promise.any(attempts.map((attempt) => attempt.catch(returnIfFinal))).catch(
-      () => attempts[0],
-    )
+    const first = Promise.any(attempts.map((attempt) => attempt.catch(returnIfFinal)))
+    const ignore = () => undefined
+    // A replacement must not seem to have succeeded when it has not. Any other failure is retried once the client is online.
     const refusal = await (client.replace
-      ? first
-      : withDeadline(
-          first.catch(() => {}),
-          ENROL_WAIT_MS,
-          () => {},
-        ))
+      ? first.catch(() => attempts[0])
+      : withDeadline(first.catch(ignore), ENROL_WAIT_MS, ignore))
     if (refusal) throw refusal
     if (client.replace && this.#user === undefined)
       throw new WaypostError('not-allowed', '`replace` needs a closed edge, and a token with a `userId`')
-    for (const attempt of attempts) attempt.catch((error) => this.closeIfFatal(error))
+    for (const edge of edges.configured) if (this.#enrolments.has(edge)) this.#confirm(edge)
   }
 
   #confirm(edge: EdgeAccess, failures = 0): void {
     const { signal, reportFailure } = this.#host
-    this.#enrol(edge).catch((error) => {
+    this.#enrol(edge, failures > 0).catch((error) => {
       this.closeIfFatal(error)
       reportFailure('enrolling')(error)
       if (signal.aborted || error.code === 'not-allowed') return
@@ -186,14 +182,24 @@ export class Users {
     })
   }
 
-  #enrol(edge: EdgeAccess): Promise<void> {
-    const attempt = this.#enrolments.get(edge) ?? this.#enrolAt(edge)
+  #enrol(edge: EdgeAccess, withNewToken = false): Promise<void> {
+    const attempt =
+      this.#enrolments.get(edge) ??
+      this.#enrolAt(edge, withNewToken).catch((error) => this.#catchUp(edge, error))
     this.#enrolments.set(edge, attempt)
     attempt.catch(() => this.#enrolments.delete(edge))
     return attempt
   }
 
-  async #enrolAt(edge: EdgeAccess): Promise<void> {
+  /** An edge that has missed a replacement reports a conflict. It accepts the identity once another edge has told us whom it replaced. */
+  async #catchUp(edge: EdgeAccess, error: WaypostError): Promise<void> {
+    const others = this.#host.edges.configured.filter((each) => each !== edge)
+    if (error.cause !== 'identity-conflict' || others.length === 0) throw error
+    await Promise.allSettled(others.map((each) => this.#enrolAt(each, false)))
+    await this.#enrolAt(edge, false)
+  }
+
+  async #enrolAt(edge: EdgeAccess, withNewToken: boolean): Promise<void> {
     const { hasToken, replace } = this.#host.client
     if (!hasToken && (await edge.info())?.isClosed === false) return
     const body: EnrolRequest = {
@@ -202,7 +208,7 @@ export class Users {
       note: replace?.note ? toBase64url(replace.note) : this.#user?.note,
       replacesDevice: replace?.device === true,
     }
-    const init = { method: 'PUT', body: JSON.stringify(body), withNewToken: true }
+    const init = { method: 'PUT', body: JSON.stringify(body), withNewToken }
     const { user } = await request<Enrolment>(edge, 'v1/users/me', init)
     // An edge that has missed a replacement knows fewer identities than we do.
     if ((user?.previousIds.length ?? 0) >= (this.#user?.previousIds.length ?? 0)) this.#adopt(user)
@@ -263,7 +269,8 @@ export class Users {
         each,
         `v1/users?${new URLSearchParams({ [by]: value })}`,
       ).catch((error) => void failures.push(error))
-      if (answer?.user !== undefined) return answer.user
+      // A record under another name would give the user a new key without a `keychange` event.
+      if (answer?.user !== undefined && (by === 'peer' || answer.user.userId === value)) return answer.user
     }
     if (failures.length > 0) throw failures[0]
     return undefined

@@ -7,7 +7,9 @@ import {
   type ListedDevice,
   mailboxObjectName,
   type NewDevice,
+  NO_REMOVALS,
   parseMailboxName,
+  type Removals,
   slotFor,
 } from '../../protocol/mail/mailbox/devices.ts'
 import { MAILBOX_ABANDONED_MS } from '../../protocol/mail/mailbox/limits.ts'
@@ -25,13 +27,11 @@ export function storedDevices({ kv }: DurableObjectStorage): readonly ListedDevi
   return kv.get<ListedDevice[]>(DEVICES_KEY) ?? []
 }
 
-/** The ids of the devices that were removed last. They stay refused after their slots have been reused. */
-const REMOVED_KEY = 'removedDevices'
+const REMOVALS_KEY = 'removals'
 const REMOVED_MAX = 64
 
 export function storedSlot(storage: DurableObjectStorage, id: string, device: NewDevice) {
-  const isRemoved = storage.kv.get<string[]>(REMOVED_KEY)?.includes(id)
-  return isRemoved ? 'device-removed' : slotFor(storedDevices(storage), id, device, Date.now())
+  return slotFor(storedDevices(storage), id, device, Date.now(), storage.kv.get<Removals>(REMOVALS_KEY))
 }
 
 /** Adds a device or updates its last-seen time. `hasEvicted` is true if the device took over another device's slot. */
@@ -41,18 +41,22 @@ export function storeDevice(storage: DurableObjectStorage, id: string, device: N
   const devices = [...storedDevices(storage)]
   const before = devices[slot]
   const listed = before?.id === id ? before : { id, name: device.name ?? '', enrolledAtMs: nowMs }
-  devices[slot] = { ...listed, seenAtMs: nowMs }
+  devices[slot] = { ...listed, loginId: device.loginId, seenAtMs: nowMs }
   storage.kv.put(DEVICES_KEY, devices)
   return { slot, hasEvicted: before !== undefined && before.id !== id }
 }
 
 /** Returns the slot that the device had, or -1 if it is not listed. */
-export function storeRemoval(storage: DurableObjectStorage, id: string): number {
+export function storeRemoval(storage: DurableObjectStorage, id: string, issuedAtMs: number): number {
   const devices = storedDevices(storage)
   const slot = devices.findIndex((device) => device.id === id)
   if (slot < 0 || devices[slot]?.isRemoved) return slot
   storage.kv.put(DEVICES_KEY, devices.with(slot, { ...(devices[slot] as ListedDevice), isRemoved: true }))
-  storage.kv.put(REMOVED_KEY, [...(storage.kv.get<string[]>(REMOVED_KEY) ?? []), id].slice(-REMOVED_MAX))
+  const { ids, tokensFromMs } = storage.kv.get<Removals>(REMOVALS_KEY) ?? NO_REMOVALS
+  storage.kv.put(REMOVALS_KEY, {
+    ids: [...ids, id].slice(-REMOVED_MAX),
+    tokensFromMs: Math.max(tokensFromMs, issuedAtMs),
+  })
   return slot
 }
 

@@ -320,15 +320,16 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     if (devices[slot]?.id !== id) await this.#budget.pay(payer, NEW_DEVICE_COST)
     else {
       // A known device must always be able to read its mail, so if its budget is used up we just skip updating its last-seen time.
-      const isDue = Date.now() - (devices[slot]?.seenAtMs ?? 0) >= SEEN_PRECISION_MS
+      const isNewLogin = devices[slot]?.loginId !== device.loginId
+      const isDue = isNewLogin || Date.now() - (devices[slot]?.seenAtMs ?? 0) >= SEEN_PRECISION_MS
       const isPaid = isDue && (await this.#budget.tryToPay(payer, ownerCost(1)))
       if (!isPaid) return { slot, hasEvicted: false }
     }
     return storeDevice(this.ctx.storage, id, device, Date.now())
   }
 
-  removeDevice(id: string): number {
-    return storeRemoval(this.ctx.storage, id)
+  removeDevice(id: string, issuedAtMs: number): number {
+    return storeRemoval(this.ctx.storage, id, issuedAtMs)
   }
 
   /** Called when this mailbox's device has been removed. Closes its socket, and deletes everything that was stored for it. */

@@ -1,5 +1,5 @@
-// The rules of a closed edge's user directory, which maps each user id to the peer id of the user's identity, and back. README.md beside
-// this file explains the design.
+// The rules of a closed edge's user directory, which maps each user id to the peer id of the user's identity, and back. Decision 46
+// explains the design.
 //
 // Invariants: a user has one identity at a time, an identity belongs to one user forever, and a replaced identity never comes back.
 
@@ -66,7 +66,10 @@ export interface DirectoryService {
   revokeTokens(userId: string, beforeMs: number): void
 }
 
-export const isFresh = (issuedAtMs: number, nowMs: number) => Math.abs(nowMs - issuedAtMs) <= TOKEN_FRESH_MS
+/** Returns true if a token is recent enough, and was not revoked, to enrol, remove or replace something. */
+export function isFresh(issuedAtMs: number, nowMs: number, tokensFromMs = 0): boolean {
+  return Math.abs(nowMs - issuedAtMs) <= TOKEN_FRESH_MS && issuedAtMs >= tokensFromMs
+}
 
 /** Returns the user's entry after an enrolment, which is the same object if nothing changes. */
 export function enrol(
@@ -78,7 +81,7 @@ export function enrol(
   if (entry?.id === id) return entry
   if (entry?.previousIds.includes(id)) return 'identity-replaced'
   if (entry !== undefined && replaces !== 'any' && !replaces.includes(entry.id)) return 'identity-conflict'
-  if (!isFresh(issuedAtMs, nowMs) || issuedAtMs < (entry?.tokensFromMs ?? 0)) return 'token-stale'
+  if (!isFresh(issuedAtMs, nowMs, entry?.tokensFromMs)) return 'token-stale'
   if (entry === undefined) return { userId, id, previousIds: [], note, tokensFromMs: 0 }
   // Whoever stole the old identity may have stolen a token with it, so a replacement also revokes all earlier tokens.
   const previousIds = [...entry.previousIds, entry.id].slice(-PREVIOUS_IDS_MAX)

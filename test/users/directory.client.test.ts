@@ -120,7 +120,7 @@ it('lets a user who has only a login replace the identity, and then refuses the 
   expect(await codeOf((await openClient(edge.url, stolen)).join(room))).toBe('not-allowed')
 })
 
-it('has no users on an open edge', async () => {
+it('has no users on an open edge', { tags: ['slow'] }, async () => {
   const open = await LocalEdge.start({})
   try {
     const options = { identity: newUser(), directory: deviceDirectory(1) }

@@ -50,7 +50,7 @@ export interface MailboxStub extends LeaseStub {
     device?: NewDevice,
   ): Promise<{ readonly slot: number; readonly hasEvicted: boolean } | DeviceRefusal>
   /** Returns the slot that the device had, or -1. */
-  removeDevice(id: string): Promise<number>
+  removeDevice(id: string, issuedAtMs: number): Promise<number>
   vacate(reason: 'device-removed' | 'identity-replaced'): Promise<void>
   deletePrekeys(): Promise<void>
   subscribe(subscription: Subscription | null): Promise<void>

@@ -2,7 +2,6 @@
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { deviceName, leastRecentlySeen, mailboxObjectName } from '../../protocol/mail/mailbox/devices.ts'
-import { isFresh } from '../../protocol/users/directory.ts'
 import { payerOf } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
@@ -16,7 +15,8 @@ const mailbox = (c: EdgeContext, owner: PeerId, slot = 0) =>
 async function addDevice(c: EdgeContext, owner: PeerId, id: string) {
   const added = await mailbox(c, owner).addDevice(id, await payerOf(c), {
     name: deviceName(c.req.header('User-Agent') ?? ''),
-    hasFreshToken: c.get('userId') === undefined ? undefined : isFresh(issuedAtMs(c), Date.now()),
+    loginId: c.get('access')?.loginId,
+    issuedAtMs: c.get('userId') === undefined ? undefined : issuedAtMs(c),
   })
   if (typeof added === 'string') return added
   // The new device could not decrypt messages sent to the evicted device's prekeys.
@@ -40,7 +40,7 @@ export const devices: DeviceStore = {
     return devices.add(c, owner, device, false)
   },
   async remove(c, owner, device, reason) {
-    const slot = await mailbox(c, owner).removeDevice(device)
+    const slot = await mailbox(c, owner).removeDevice(device, c.get('access')?.issuedAt?.getTime() ?? 0)
     if (slot >= 0) await mailbox(c, owner, slot).vacate(reason)
   },
 }

@@ -21,7 +21,10 @@ const ERRORS = {
   'identity-replaced': [403, 'this identity has been replaced'],
   'device-removed': [403, 'this device has been removed'],
   'too-many-devices': [409, 'this user already has the maximum number of devices'],
-  'token-stale': [403, 'this needs a token that was issued (`iat`) in the last five minutes'],
+  'token-stale': [
+    403,
+    'this needs a token that was issued (`iat`) within five minutes, and after the last removal of a device',
+  ],
   'token-expired': [403, 'the token was issued before a device was removed or the identity was replaced'],
 } as const
 

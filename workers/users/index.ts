@@ -26,7 +26,16 @@ import {
 
 export { issuedAtMs, refusalOf }
 
-const Device = s.object({ id: s.peerId, name: s.text(), enrolledAtMs: s.ms, seenAtMs: s.ms }, 'Device')
+const Device = s.object(
+  {
+    id: s.peerId,
+    name: s.text(),
+    loginId: s.optional<string | undefined>(s.text()),
+    enrolledAtMs: s.ms,
+    seenAtMs: s.ms,
+  },
+  'Device',
+)
 
 /** The one list of an identity's devices. Mail keeps it, because a device's position in the list selects its mailbox. */
 export interface DeviceStore {
@@ -161,7 +170,8 @@ async function enrolCaller(c: EdgeContext): Promise<Response> {
 
 async function removeDevice(c: EdgeContext): Promise<Response> {
   const [userId, id, device, devices] = [c.get('userId'), callerOf(c), c.req.param('id') ?? '', devicesOf(c)]
-  if (userId !== undefined && !isFresh(issuedAtMs(c), Date.now()))
+  const entry = userId === undefined ? undefined : await shardOf(c, userId).entry(userId)
+  if (userId !== undefined && !isFresh(issuedAtMs(c), Date.now(), entry?.tokensFromMs))
     return refuse(c, ...refusalOf('token-stale'))
   const wasListed = (await devices?.list(c, id))?.some((each) => each.id === device) ?? false
   // Adding the device has paid for its removal, so a thief cannot prevent that by using up the user's budget.

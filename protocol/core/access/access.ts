@@ -13,6 +13,8 @@ export type Right = (typeof RIGHTS)[number]
 export interface Access {
   /** Other members of the user's rooms see this as `peer.userId`. */
   readonly userId?: string | undefined
+  /** Identifies the user's login session on your server. `listDevices()` returns it, so that you can end the login of a removed device. */
+  readonly loginId?: string | undefined
   /** JSON data that other members see as `peer.claims`. */
   readonly claims?: Readonly<Record<string, unknown>> | undefined
   /** The networks that the user may use, as names or as prefixes such as `team-*`. */
@@ -56,6 +58,10 @@ const DATE: Field = ['a Date', (value) => value instanceof Date && !Number.isNaN
 
 const FIELDS = new Map<string, Field>([
   ['userId', ['a string', (value) => typeof value === 'string']],
+  [
+    'loginId',
+    ['a string of at most 128 characters', (value) => typeof value === 'string' && value.length <= 128],
+  ],
   ['claims', ['an object', isObject]],
   ['networks', ['a list of strings', isNames]],
   ['rooms', ['a list of strings', isNames]],

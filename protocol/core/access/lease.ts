@@ -25,16 +25,16 @@ export interface Lease {
 
 /**
  * Maximum time before a token is verified again. The limit is needed because the token's signing key may have been removed from
- * `TOKEN_JWKS_URL`.
+ * `TOKEN_JWKS_URL`, and because removing a device revokes the user's tokens. An operator who lowers `ACCESS_LEASE_MS` lowers it too.
  */
-const TOKEN_LEASE_MAX_MS = 600_000
+const tokenLeaseMaxMs = (accessLeaseMs: number) => Math.min(600_000, 10 * accessLeaseMs)
 
 /**
  * A token's claims cannot change before it expires, so its lease may last that long. `validForMs` is 0 if the `authorize` hook made the
  * decision, because the hook may decide differently at any time.
  */
 export function leaseLifetimeMs(validForMs: number, accessLeaseMs: number): number {
-  return Math.max(accessLeaseMs, Math.min(validForMs, TOKEN_LEASE_MAX_MS))
+  return Math.max(accessLeaseMs, Math.min(validForMs, tokenLeaseMaxMs(accessLeaseMs)))
 }
 
 /** Returns how long before its expiry a lease should be renewed. The margin keeps a client from losing the lease during a short outage. */

@@ -3,6 +3,7 @@
 
 import { isNetworkName } from '../../core/base/names.ts'
 import { isPeerId, type PeerId, parsePeerId, peerIdText } from '../../core/identity/peer-id.ts'
+import { isFresh } from '../../users/directory.ts'
 import { MAIL_DEVICE_IDLE_MS, MAIL_DEVICES_MAX } from '../limits.ts'
 
 // The name of a mailbox object consists of the network and the owner's id, so the object can read both from its own name. For every
@@ -29,17 +30,28 @@ export function parseMailboxName(name: string | null | undefined): MailboxAddres
 export interface ListedDevice {
   readonly id: string
   readonly name: string
+  /** The `loginId` of the token with which the device last connected. */
+  readonly loginId?: string | undefined
   readonly enrolledAtMs: number
   readonly seenAtMs: number
   /** A removed device stays in the list until another one takes its slot, so that the other devices keep theirs. */
   readonly isRemoved?: boolean
 }
 
-export interface NewDevice {
-  readonly name?: string
-  /** Undefined unless the caller is a logged-in user. */
-  readonly hasFreshToken?: boolean | undefined
+export interface NewDevice extends Partial<Pick<ListedDevice, 'name' | 'loginId'>> {
+  /** When the caller's token was issued. Undefined unless the caller is a logged-in user. */
+  readonly issuedAtMs?: number | undefined
 }
+
+/** What an identity's list remembers of its removals. */
+export interface Removals {
+  /** The devices that were removed last. They stay refused after their slots have been reused. */
+  readonly ids: readonly string[]
+  /** A new device needs a token from this time or later. The Worker refuses older tokens too, but only after its cache has expired. */
+  readonly tokensFromMs: number
+}
+
+export const NO_REMOVALS: Removals = { ids: [], tokensFromMs: 0 }
 
 export type DeviceRefusal = 'device-removed' | 'token-stale' | 'too-many-devices'
 
@@ -52,18 +64,21 @@ type Seen = Pick<ListedDevice, 'id' | 'seenAtMs' | 'isRemoved'>
 export function slotFor(
   devices: readonly Seen[],
   id: string,
-  { hasFreshToken }: NewDevice,
+  { issuedAtMs }: NewDevice,
   nowMs: number,
+  removals = NO_REMOVALS,
 ): number | DeviceRefusal {
+  if (removals.ids.includes(id)) return 'device-removed'
   const known = devices.findIndex((device) => device.id === id)
   if (known >= 0) return devices[known]?.isRemoved ? 'device-removed' : known
-  if (hasFreshToken === false) return 'token-stale'
+  const isUser = issuedAtMs !== undefined
+  if (isUser && !isFresh(issuedAtMs, nowMs, removals.tokensFromMs)) return 'token-stale'
   const free = devices.findIndex(({ isRemoved }) => isRemoved)
   if (free >= 0) return free
   if (devices.length < MAIL_DEVICES_MAX) return devices.length
   const oldest = leastRecentlySeen(devices)
   const isInUse = nowMs - oldest.seenAtMs <= MAIL_DEVICE_IDLE_MS
-  return hasFreshToken && isInUse ? 'too-many-devices' : devices.indexOf(oldest)
+  return isUser && isInUse ? 'too-many-devices' : devices.indexOf(oldest)
 }
 
 export function leastRecentlySeen(devices: readonly Seen[]): Seen {

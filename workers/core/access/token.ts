@@ -96,7 +96,7 @@ export async function verifyToken(token: string | undefined, settings: Settings)
       algorithms,
       requiredClaims: ['exp'],
     })
-    const { sub: userId, jti, aud, claims, networks, rooms, documents, readOnly, rights } = payload
+    const { sub: userId, loginId, jti, aud, claims, networks, rooms, documents, readOnly, rights } = payload
     // We check the audience, because the same key may also sign tokens for other purposes.
     const isOwn = protectedHeader.alg === 'HS256' && (aud ?? OWN_AUDIENCE) === OWN_AUDIENCE
     if (!isOwn && ![aud].flat().includes(TOKEN_AUDIENCE))
@@ -104,6 +104,7 @@ export async function verifyToken(token: string | undefined, settings: Settings)
     if (TOKENS_REVOKED.has(userId) || TOKENS_REVOKED.has(jti)) return 'the token was revoked'
     const access = {
       userId,
+      loginId,
       claims,
       networks,
       rooms,

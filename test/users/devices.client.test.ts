@@ -1,0 +1,203 @@
+// Tests listing and removing devices with real clients, including a removed device that ignores its removal.
+
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import type { Waypost, WaypostError } from '../../client/index.ts'
+import { createToken } from '../../client/token.ts'
+import { listDevices, removeDevice } from '../../client/users/api.ts'
+import { usersOf } from '../../client/users/index.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { codeOf, newRoom, openClient } from '../support/clients.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { passFor } from '../support/passes.ts'
+import { reportOf } from '../support/report.ts'
+import { CLOSED, TOKEN_SECRET } from '../support/tokens.ts'
+import { deviceDirectory, newUser, openUser } from '../support/users.ts'
+
+let edge: LocalEdge
+beforeAll(async () => {
+  edge = await LocalEdge.start({ vars: { ...CLOSED, ACCESS_LEASE_MS: 1_000 } })
+})
+afterAll(() => edge.stop())
+
+const closing = (waypost: Waypost) =>
+  new Promise<WaypostError | undefined>((resolve) => waypost.on('close', resolve))
+const deviceOf = (waypost: Waypost) => usersOf(waypost).deviceId()
+const randomId = () => peerIdText(crypto.getRandomValues(new Uint8Array(32)))
+
+async function withMailbox(userId: string, device: number) {
+  const waypost = await openUser(edge.url, userId, device, { access: { loginId: `login ${device}` } })
+  await expect.poll(() => reportOf(waypost).mail?.state).toBe('open')
+  return waypost
+}
+
+/** Sends a request as someone who has the identity's key and this token. */
+async function send(peer: string, token: string, method: string, path: string, body?: object) {
+  const Authorization = `Bearer ${await passFor(parsePeerId(peer))}.${toBase64url(utf8(token))}`
+  const headers = { Authorization, 'Content-Type': 'application/json' }
+  return (await fetch(`${edge.url}/v1/${path}`, { method, headers, body: JSON.stringify(body) })).json()
+}
+
+it('closes all tabs of a removed device, keeps refusing it, and delivers mail to the remaining device', async () => {
+  const adaId = newUser('ada')
+  const [phone, laptop] = [await withMailbox(adaId, 1), await withMailbox(adaId, 2)]
+  const [tab, bob] = [
+    await openUser(edge.url, adaId, 1, { access: { loginId: 'login 1' } }),
+    await openUser(edge.url, newUser('bob')),
+  ]
+  const received: unknown[] = []
+  laptop.channel('dm').on('message', (text) => received.push(text))
+  await bob.channel('dm').send('before', { to: laptop.id })
+  const phoneId = await deviceOf(phone)
+  expect(await listDevices(laptop)).toMatchObject([
+    { id: phoneId, name: 'Node', loginId: 'login 1', isCurrent: false, enrolledAt: expect.any(Date) },
+    { loginId: 'login 2', isCurrent: true },
+  ])
+  expect(await usersOf(bob).lastDeviceOf(laptop.id)).toBe(await deviceOf(laptop))
+
+  const closed = Promise.all([closing(phone), closing(tab)])
+  await removeDevice(laptop, phoneId)
+  expect((await closed).map((error) => error?.code)).toEqual(['device-removed', 'device-removed'])
+  expect(await listDevices(laptop)).toMatchObject([{ isCurrent: true }])
+  await bob.channel('dm').send('after', { to: laptop.id })
+  await expect.poll(() => received).toEqual(['before', 'after'])
+
+  await withMailbox(adaId, 3) // This device takes over the slot.
+  expect((await closing(await openUser(edge.url, adaId, 1)))?.code).toBe('device-removed')
+  expect(await codeOf(removeDevice(laptop, phoneId))).toBe('not-found')
+})
+
+it('deletes the mail of a removed device, and stores no more for it', async () => {
+  const adaId = newUser('ada')
+  const [phone, laptop] = [await withMailbox(adaId, 1), await withMailbox(adaId, 2)]
+  const phoneId = await deviceOf(phone)
+  await phone.close()
+  const dm = (await openUser(edge.url, newUser('bob'))).channel('dm')
+  // A request that names no device reads the first slot, which was the phone's.
+  const stored = async () => {
+    const token = await createToken(TOKEN_SECRET, { userId: adaId })
+    return (await send(laptop.id, token, 'GET', `mailboxes/${laptop.id}/messages`)).messages.length
+  }
+  await dm.send('before', { to: laptop.id })
+  await expect.poll(stored).toBe(1)
+  await removeDevice(laptop, phoneId)
+  await dm.send('after', { to: laptop.id })
+  expect(await stored()).toBe(0)
+})
+
+it("does not let a removed device's token enrol, remove or replace anything, nor another user remove a device", async () => {
+  const adaId = newUser('ada')
+  const [phone, laptop] = [await openUser(edge.url, adaId, 1), await openUser(edge.url, adaId, 2)]
+  const [stolen, laptopId] = [await createToken(TOKEN_SECRET, { userId: adaId }), await deviceOf(laptop)]
+  await removeDevice(laptop, await deviceOf(phone))
+  const enrolment = { device: randomId(), replaces: 'any', replacesDevice: true }
+  const rules = { keys: [], strangers: true }
+  for (const answer of [
+    await send(laptop.id, stolen, 'PUT', 'users/me', enrolment),
+    await send(randomId(), stolen, 'PUT', 'users/me', enrolment),
+    await send(laptop.id, stolen, 'PUT', `mailboxes/${laptop.id}/access?device=${randomId()}`, rules),
+    await send(laptop.id, stolen, 'DELETE', `devices/${laptopId}`),
+  ])
+    expect(answer.error.code).toBe('token-expired')
+  const old = await createToken(TOKEN_SECRET, { userId: newUser(), issuedAt: new Date(Date.now() - 400_000) })
+  expect((await send(randomId(), old, 'DELETE', `devices/${laptopId}`)).error.code).toBe('token-stale')
+  const eve = await openUser(edge.url, newUser('eve'))
+  expect(await codeOf(removeDevice(eve, laptopId))).toBe('not-found')
+  expect(await listDevices(laptop)).toMatchObject([{ id: laptopId }])
+})
+
+it('needs a fresh token for a new device, but not for a listed one', async () => {
+  const adaId = newUser('ada')
+  await (await openUser(edge.url, adaId, 1)).close()
+  const access = { issuedAt: new Date(Date.now() - 400_000) }
+  expect(await codeOf(openUser(edge.url, adaId, 2, { access }))).toBe('not-allowed')
+  const known = await openUser(edge.url, adaId, 1, { access })
+  await expect.poll(() => reportOf(known).mail?.state).toBe('open')
+})
+
+it('refuses a fifth device, unless it asks to replace the one seen least recently', async () => {
+  const adaId = newUser('ada')
+  const closed = closing(await openUser(edge.url, adaId, 1))
+  for (const device of [2, 3, 4]) await (await openUser(edge.url, adaId, device)).close()
+  expect(await codeOf(openUser(edge.url, adaId, 5))).toBe('too-many-devices')
+  const fifth = await openUser(edge.url, adaId, 5, { replace: { device: true } })
+  expect((await closed)?.code).toBe('device-removed')
+  expect((await listDevices(fifth)).map(({ isCurrent }) => isCurrent)).toEqual([true, false, false, false])
+})
+
+it('resolves when a device removes itself, and closes its client', async () => {
+  const ada = await withMailbox(newUser('ada'), 1)
+  const closed = closing(ada)
+  await removeDevice(ada, await deviceOf(ada))
+  expect((await closed)?.code).toBe('device-removed')
+})
+
+it('closes the rooms of a removed device that ignores its removal, while the other device stays', {
+  tags: ['slow'],
+}, async () => {
+  const adaId = newUser('ada')
+  const [phone, laptop] = [await openUser(edge.url, adaId, 1), await openUser(edge.url, adaId, 2)]
+  // This client has the phone's last token but no mailbox, so only the edge can stop it.
+  const stolen = await createToken(TOKEN_SECRET, { userId: adaId })
+  const name = newRoom()
+  const hostile = await (await openClient(edge.url, { token: () => stolen })).join(name)
+  const honest = await laptop.join(name)
+  const states: string[] = []
+  honest.on('state', (state) => states.push(state))
+  await removeDevice(laptop, await deviceOf(phone))
+  await expect.poll(() => [hostile.state, hostile.error?.code]).toEqual(['closed', 'not-allowed'])
+  await expect.poll(() => honest.peers).toEqual([])
+  expect(states).toEqual([])
+})
+
+it('enrols at every edge, and repeats a replacement at an edge that has missed it', {
+  tags: ['slow'],
+}, async () => {
+  const second = await LocalEdge.start({ vars: CLOSED })
+  try {
+    const [adaId, bobId, both] = [newUser('ada'), newUser('bob'), [edge.url, second.url]]
+    const idAtSecond = async () => {
+      const token = await createToken(TOKEN_SECRET, { userId: bobId })
+      const visitor = await openClient(second.url, { token: () => token })
+      return usersOf(visitor)
+        .find(adaId)
+        .then(
+          ({ id }) => id,
+          () => undefined,
+        )
+    }
+    const old = await openUser(both, adaId, 1)
+    await expect.poll(idAtSecond).toBe(old.id)
+    const ada = await openUser(edge.url, adaId, 2, { version: 2, replace: { identity: true } })
+    await ada.close()
+
+    const bob = await openUser(edge.url, bobId, 1)
+    await usersOf(bob).find(adaId)
+    await bob.close()
+    const moved = await openUser(second.url, bobId, 1)
+    expect((await usersOf(moved).find(adaId, { isFresh: true })).id).toBe(ada.id)
+
+    // A new device knows of the replacement only from the first edge.
+    const phone = await openUser([second.url, edge.url], adaId, 3, { version: 2 })
+    await expect.poll(idAtSecond).toBe(phone.id)
+  } finally {
+    await second.stop()
+  }
+})
+
+it('lists and removes the devices of an identity on an open edge', { tags: ['slow'] }, async () => {
+  const open = await LocalEdge.start({})
+  try {
+    const secret = () => new Uint8Array(32).fill(7)
+    const identity = { name: newUser(), secret }
+    const on = (device: number) => openClient(open.url, { identity, directory: deviceDirectory(device) })
+    const [phone, laptop] = [await on(1), await on(2)]
+    await expect.poll(async () => (await listDevices(laptop)).length).toBe(2)
+    const closed = closing(phone)
+    await removeDevice(laptop, await deviceOf(phone))
+    expect((await closed)?.code).toBe('device-removed')
+  } finally {
+    await open.stop()
+  }
+})
