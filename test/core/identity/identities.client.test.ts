@@ -185,7 +185,9 @@ describe('a backup', () => {
     await here().import('alice', backup, 'p')
     const again = await openPersistentIdentity({ name: 'alice', directory })
     expect(again.identity.id).toBe(opened.identity.id)
-    expect(await again.storage.list('')).toEqual([])
+    expect((await again.storage.list('')).map(([key]) => key)).toEqual([
+      `connections/${again.identity.connectionId}`,
+    ])
     await again.release()
   })
 })
