@@ -2,6 +2,7 @@
 
 import type { Awareness } from 'y-protocols/awareness'
 import type { Doc } from 'yjs'
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { CallOptions, Handle, HandleEvents, On } from '../core/index.ts'
 
 /**
@@ -57,6 +58,8 @@ export type Role = 'read' | 'write' | 'admin'
 
 export interface Member {
   readonly id: string
+  /** The member's user, according to the edge's user directory. It is undefined without logins, and until the lookup has finished. */
+  readonly userId: string | undefined
   readonly role: Role
 }
 
@@ -66,6 +69,15 @@ export interface Member {
  */
 export interface DocumentMembers {
   list(): Member[]
+  /**
+   * Makes a user a member, or changes the role of a member. The document appears in the user's `listDocuments()` on all of their devices,
+   * even if they are offline now. Only admins can do this.
+   *
+   * @throws {WaypostError} `user-unknown` if the user has never connected, or `mailbox-full` if too many unopened documents are waiting.
+   * @example
+   * await spec.members.add({ userId: 'bob' }, 'write')
+   */
+  add(userOrPeer: { readonly userId: string } | string, role: Role, options?: CallOptions): Promise<void>
   /**
    * Creates an invite URL that one identity can use to join within seven days. Only admins can invite. The
    * URL is a secret, so send it privately.
@@ -80,20 +92,27 @@ export interface DocumentMembers {
    *
    * @throws {WaypostError} `not-found` if there is no such member or invitation.
    * @example
-   * await notes.members.remove(peer.id)
+   * await notes.members.remove({ userId: 'bob' })
    */
-  remove(peerOrUrl: string, options?: CallOptions): Promise<void>
+  remove(userPeerOrUrl: { readonly userId: string } | string, options?: CallOptions): Promise<void>
 }
 
-/** A document that this identity has opened, on any of its devices. */
+/** `error` says why the list may be out of date, if the edge has refused this client or the device's storage has failed. */
+export type ListListener = (documents: ListedDocument[], error?: WaypostError) => void
+
+/** A document that this identity has opened on any of its devices, or that another user has shared with it. */
 export interface ListedDocument {
+  readonly id: string
   /** The URL to pass to `openDocument`. */
   readonly url: string
-  /** Undefined if the identity joined by an invitation. */
+  /** Undefined if the identity joined by an invitation. Documents of different users can have the same name. */
   readonly name: string | undefined
+  /** The id of the user who added this identity with `members.add`. */
+  readonly sharedBy: string | undefined
   /** The size of the document when it was last opened or closed. */
   readonly bytes: number
-  readonly openedAt: Date
+  /** Undefined for a shared document that this identity has not opened yet. */
+  readonly openedAt: Date | undefined
 }
 
 export interface FieldsOptions<T> {

@@ -1,6 +1,8 @@
 // Lists an identity's documents, and syncs the closed ones in the background.
 //
-// The list (the catalogue) is itself a private document, so it syncs to the identity's other devices.
+// The list (the catalogue) is itself a private document, so it syncs to the identity's other devices. It has an item for each document
+// that the identity has opened. A document that someone else has shared is listed from its share (shares.ts) until it is first opened. It is
+// never downloaded before that, so other users cannot use up this device's storage or bandwidth.
 
 import * as Y from 'yjs'
 import { concat } from '../../protocol/core/base/bytes.ts'
@@ -10,12 +12,14 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DAY_MS, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { parseDocumentFrame, SYNC_ITEM_BYTES } from '../../protocol/documents/frames.ts'
 import { SYNC_DOCUMENTS_MAX } from '../../protocol/documents/limits.ts'
-import type { ListedDocument } from './api.ts'
+import type { ListedDocument, ListListener } from './api.ts'
 import { FOLDERS } from './device-log.ts'
 import { formatUrl, privateAccess, sharedAccess, urlAccess } from './document-access.ts'
 import type { DocumentAccess } from './membership.ts'
-import type { CatalogueNote, OpenDocuments } from './open-documents.ts'
+import { type CatalogueNote, type OpenDocuments, reportUncaught } from './open-documents.ts'
 import type { Replica } from './replica.ts'
+import { deleteShare, type ReceivedShare, ShareInbox } from './shares.ts'
+import type { SyncedDocument } from './synced-document.ts'
 
 /** How many days of usage history the catalogue keeps for each document. */
 const HISTORY_DAYS = 90
@@ -42,6 +46,13 @@ export function syncPhases(
 interface CatalogueItem extends CatalogueNote {
   /** The days on which the document was opened, as days since 1970 in ascending order. */
   readonly days: readonly number[]
+  readonly sharedBy?: string
+}
+
+interface Contents {
+  /** The documents that this identity has opened and is still a member of, by id. */
+  readonly items: Map<string, CatalogueItem>
+  readonly unopened: readonly ReceivedShare[]
 }
 
 const SYNC_TIMEOUT_MS = 60_000
@@ -50,15 +61,55 @@ const idOf = (name: string) => fromBase64url(name) ?? NO_BYTES
 
 /** Syncs the catalogue and lists it. If the edge is unreachable, the list comes from this device's copy of the catalogue. */
 export async function listCatalogue(documents: OpenDocuments, edgeWaitMs: number): Promise<ListedDocument[]> {
-  const items = await readCatalogue(documents, edgeWaitMs)
-  return [...items]
-    .map(([id, { name, bytes, openedAtMs }]) => ({
-      url: formatUrl({ id: idOf(id) }),
-      name,
-      bytes,
-      openedAt: new Date(openedAtMs),
-    }))
-    .sort((a, b) => b.openedAt.getTime() - a.openedAt.getTime())
+  return listOf(await readCatalogue(documents, edgeWaitMs))
+}
+
+/** Keeps the catalogue connected until the signal aborts, and calls the listener whenever the list or its error has changed. */
+export async function watchCatalogue(documents: OpenDocuments, signal: AbortSignal, listener: ListListener) {
+  const catalogue = await Catalogue.load(documents)
+  const document = await documents.connect(catalogue.access, catalogue.replica, { signal })
+  let [updates, isQueued, reported] = [Promise.resolve(), false, '']
+  let list: ListedDocument[] = []
+  const update = async () => {
+    isQueued = false
+    if (signal.aborted) return
+    let { error } = document
+    try {
+      await catalogue.mergeNotes()
+      list = listOf(await catalogue.read(document))
+    } catch (cause) {
+      error = new WaypostError('storage-failed', 'the list of documents could not be read', { cause })
+    }
+    const before = reported
+    reported = JSON.stringify([list, error?.code])
+    if (reported !== before && !signal.aborted) listener(list, error)
+  }
+  const changed = () => {
+    if (!isQueued) updates = updates.then(update).catch(reportUncaught)
+    isQueued = true
+  }
+  catalogue.inbox.onChange = changed
+  document.doc.on('update', changed)
+  document.on('status', changed)
+  documents.noteListeners.add(changed)
+  changed()
+  if (!signal.aborted) await new Promise((resolve) => signal.addEventListener('abort', resolve))
+  documents.noteListeners.delete(changed)
+  await document.close()
+}
+
+/** The shares come first, newest first, and then the other documents, most recently opened first. */
+function listOf({ items, unopened }: Contents): ListedDocument[] {
+  const opened = [...items].sort(([, a], [, b]) => b.openedAtMs - a.openedAtMs)
+  const shared = unopened.toReversed().map((share) => [share.document, share] as const)
+  return [...shared, ...opened].map(([id, item]: readonly [string, Partial<CatalogueItem>]) => ({
+    id,
+    url: formatUrl({ id: idOf(id) }),
+    name: item.name,
+    sharedBy: item.sharedBy,
+    bytes: item.bytes ?? 0,
+    openedAt: item.openedAtMs === undefined ? undefined : new Date(item.openedAtMs),
+  }))
 }
 
 /**
@@ -69,7 +120,7 @@ export async function syncClosedDocuments(documents: OpenDocuments): Promise<voi
   const { storage } = documents.host
   const release = await storage.lock('sync')
   try {
-    const items = await readCatalogue(documents, SYNC_TIMEOUT_MS)
+    const { items } = await readCatalogue(documents, SYNC_TIMEOUT_MS)
     const unsent = new Set((await storage.list(FOLDERS.pending)).map(([key]) => key.split('/')[1] ?? ''))
     const savesData = (globalThis.navigator as { connection?: { saveData?: boolean } })?.connection?.saveData
     const phases = syncPhases(items, Date.now()).slice(0, savesData ? -1 : undefined)
@@ -85,36 +136,84 @@ export async function syncClosedDocuments(documents: OpenDocuments): Promise<voi
   }
 }
 
-/**
- * Merges this device's records of opened documents into the catalogue, and then syncs the catalogue. Resolves to the items, keyed by
- * document id.
- */
-async function readCatalogue(
-  documents: OpenDocuments,
-  timeoutMs: number,
-): Promise<Map<string, CatalogueItem>> {
-  const { storage, isPersistent } = documents.host
-  const access = await privateAccess(documents.host, 'catalogue')
-  const notes = await storage.list(FOLDERS.opened)
-  const replica = await documents.load(access, { doc: new Y.Doc(), schema: 0 })
-  const items = replica.doc.getMap<CatalogueItem>('documents')
-  for (const [key, bytes] of notes) {
-    const [, name = '', day] = key.split('/')
-    const before = items.get(name)
-    const days = [...new Set([...(before?.days ?? []), Number(day)])]
-      .sort((a, b) => a - b)
-      .slice(-HISTORY_DAYS)
-    items.set(name, { ...before, ...(decodeCbor(bytes)[0] as CatalogueNote), days })
+/** Syncs the catalogue, for at most `timeoutMs`, and resolves to its contents. */
+export async function readCatalogue(documents: OpenDocuments, timeoutMs: number): Promise<Contents> {
+  const catalogue = await Catalogue.load(documents)
+  const { access, replica } = catalogue
+  await catalogue.mergeNotes()
+  if (!documents.host.isPersistent) return catalogue.read().finally(() => replica.close())
+  return runSync(documents, access, replica, timeoutMs, (document) => catalogue.read(document))
+}
+
+class Catalogue {
+  readonly access: DocumentAccess
+  readonly replica: Replica
+  readonly inbox: ShareInbox
+  readonly #documents: OpenDocuments
+  /** The shares whose deletion we have requested. */
+  readonly #deleted = new Set<string>()
+
+  static async load(documents: OpenDocuments): Promise<Catalogue> {
+    const access = await privateAccess(documents.host, 'catalogue')
+    const inbox = new ShareInbox(documents)
+    const replica = await documents.load(access, { doc: new Y.Doc(), schema: 0 }, inbox.intercept)
+    return new Catalogue(documents, access, replica, inbox)
   }
-  await replica.device.commit()
-  const changes = new Map<string, Uint8Array | undefined>()
-  if (replica.device.isStored) for (const [key] of notes) changes.set(key, undefined)
-  await (isPersistent ? runSync(documents, access, replica, timeoutMs) : replica.close())
-  const stored = new Map(await storage.list(FOLDERS.seed))
-  for (const [name, { seed }] of items)
-    if (seed && !stored.has(FOLDERS.seed + name)) changes.set(FOLDERS.seed + name, seed)
-  if (changes.size > 0) await storage.commit(changes)
-  return new Map(items.entries())
+
+  private constructor(documents: OpenDocuments, access: DocumentAccess, replica: Replica, inbox: ShareInbox) {
+    this.#documents = documents
+    this.access = access
+    this.replica = replica
+    this.inbox = inbox
+  }
+
+  /** Merges this device's records of opened documents into the catalogue. */
+  async mergeNotes(): Promise<void> {
+    const { storage } = this.#documents.host
+    const { doc, device } = this.replica
+    const items = doc.getMap<CatalogueItem>('documents')
+    const notes = await storage.list(FOLDERS.opened)
+    for (const [key, bytes] of notes) {
+      const [, name = '', day] = key.split('/')
+      const before = items.get(name)
+      const days = [...new Set([...(before?.days ?? []), Number(day)])]
+        .sort((a, b) => a - b)
+        .slice(-HISTORY_DAYS)
+      items.set(name, { ...before, ...(decodeCbor(bytes)[0] as CatalogueNote), days })
+    }
+    await device.commit()
+    if (device.isStored && notes.length > 0)
+      await storage.commit(new Map(notes.map(([key]) => [key, undefined])))
+  }
+
+  async read(document?: SyncedDocument): Promise<Contents> {
+    const { host } = this.#documents
+    const { doc } = this.replica
+    const shares = await this.inbox.read(document?.synced ?? false)
+    // Origins have their own map, so that another device's concurrent note about the same document cannot overwrite them.
+    const origins = doc.getMap<Omit<ReceivedShare, 'document' | 'atMs'>>('origins')
+    const items = new Map([...doc.getMap<CatalogueItem>('documents')].filter(([, item]) => !item.isRemoved))
+    const unopened = new Map<string, ReceivedShare>()
+    for (const share of shares) {
+      const { document: id, atMs, ...origin } = share
+      const item = items.get(id)
+      if (item === undefined) unopened.set(id, unopened.get(id) ?? share)
+      else if (item.name === undefined && !origins.has(id)) origins.set(id, origin)
+      // We delete a share only when the edge has the catalogue entry that replaces it. If that fails, the next sync tries again.
+      else if (document?.synced && document.saved === 'edge' && !this.#deleted.has(id + atMs)) {
+        this.#deleted.add(id + atMs)
+        deleteShare(this.#documents, id).catch(host.reportFailure('deleting a share'))
+      }
+    }
+    const stored = new Map(await host.storage.list(FOLDERS.seed))
+    const seeds = new Map<string, Uint8Array>()
+    for (const [id, item] of items) {
+      items.set(id, { ...origins.get(id), ...item })
+      if (item.seed && !stored.has(FOLDERS.seed + id)) seeds.set(FOLDERS.seed + id, item.seed)
+    }
+    if (seeds.size > 0) await host.storage.commit(seeds)
+    return { items, unopened: [...unopened.values()] }
+  }
 }
 
 /**
@@ -139,23 +238,27 @@ async function syncDocument(documents: OpenDocuments, name: string, item?: Catal
   const { host } = documents
   const access = await (item?.seed ? sharedAccess(host, item.seed) : urlAccess(host, { id: idOf(name) }))
   const replica = await documents.load(access, { doc: new Y.Doc(), schema: item?.schema ?? 0 })
-  await runSync(documents, access, replica, SYNC_TIMEOUT_MS)
+  await runSync(documents, access, replica, SYNC_TIMEOUT_MS, async () => {})
   const cursor = parseDocumentFrame(replica.log.readFrame)?.payload
   await host.storage.commit(new Map([[FOLDERS.cursor + name, cursor]]))
 }
 
-/** Keeps a replica connected until it is fully synced or reports a problem, then closes it. */
-async function runSync(
+/** Keeps a replica connected until it is fully synced or reports a problem. Calls `finish`, and then closes the replica. */
+async function runSync<Result>(
   documents: OpenDocuments,
   access: DocumentAccess,
   replica: Replica,
   timeoutMs: number,
-) {
+  finish: (document?: SyncedDocument) => Promise<Result>,
+): Promise<Result> {
+  let document: SyncedDocument | undefined
   try {
-    const document = await documents.connect(access, replica, { timeoutMs })
-    const isDone = () => document.problem !== undefined || (document.synced && document.saved === 'edge')
-    await document.until('sync', isDone, { timeoutMs }).finally(() => document.close())
+    const opened = await documents.connect(access, replica, { timeoutMs })
+    document = opened
+    const isDone = () => opened.problem !== undefined || (opened.synced && opened.saved === 'edge')
+    await opened.until('sync', isDone, { timeoutMs })
   } catch (error) {
     documents.host.reportFailure('syncing in the background')(error) // The next background sync tries again.
   }
+  return finish(document).finally(() => document?.close())
 }

@@ -7,7 +7,7 @@ import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { deriveDocumentKey, memberKeys, passwordSeed } from '../../protocol/documents/crypto/keys.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
-import type { FeatureHost } from '../core/index.ts'
+import { type FeatureHost, loadFailed } from '../core/index.ts'
 import type { DocumentAccess } from './membership.ts'
 
 const MARK = '#waypost='
@@ -51,6 +51,7 @@ export async function urlAccess(host: FeatureHost, { id, seed }: DocumentUrl): P
   const own = await memberKeys(suite, await host.secret(`member ${toBase64url(id)}`), {
     id: self.bytes,
     key: self.key,
+    published: async () => (await import('../users/index.ts').catch(loadFailed)).sealingKeysOf(host),
   })
   return { id, self: own, ...(seed && { invitation: await memberKeys(suite, seed) }) }
 }

@@ -54,7 +54,7 @@ export function apiOf(document: SyncedDocument, handle: OpenHandle<DocumentEvent
     get saved() {
       return document.saved
     },
-    members: handle.guard({ ...document.members }, { invite: 1, remove: 1 }),
+    members: handle.guard({ ...document.members }, { add: 2, invite: 1, remove: 1 }),
   }
   handle.own(document.on('status', () => handle.listeners.emit('status', api as SharedDocument)))
   handle.own(document.on('members', (members) => handle.listeners.emit('members', members)))

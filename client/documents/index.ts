@@ -3,6 +3,7 @@
 import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { lazy } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
 import { DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
@@ -16,7 +17,7 @@ import {
   type Waypost,
   within,
 } from '../core/index.ts'
-import type { DocumentEvents, DocumentOptions, ListedDocument, SharedDocument } from './api.ts'
+import type { DocumentEvents, DocumentOptions, ListedDocument, ListListener, SharedDocument } from './api.ts'
 import { FOLDERS } from './device-log.ts'
 import { parseUrl, privateAccess, seedOfPassword, sharedAccess, urlAccess } from './document-access.ts'
 import { apiOf, type DocumentApi, reportTo } from './document-handle.ts'
@@ -29,6 +30,7 @@ export type {
   DocumentOptions,
   FieldsOptions,
   ListedDocument,
+  ListListener,
   Member,
   Role,
   SharedDocument,
@@ -84,6 +86,9 @@ export async function openDocument(
         note,
       )
       reportTo(resource, document, options.doc === undefined)
+      const name = settings.url ? undefined : nameOrUrl
+      const loadSharing = () => import('./sharing.ts').catch(loadFailed)
+      document.useSharing(lazy(async () => (await loadSharing()).sharingOf(documents, document.id, name)))
       void documents.syncWithPeers(document, waypost)
       note()
       if (host.isPersistent) {
@@ -136,7 +141,8 @@ async function load(
   const item = { schema, openedAtMs: Date.now(), ...(seed && { seed }), ...(!url && { name: nameOrUrl }) }
   const note = () => {
     const bytes = replica.device.rows.reduce((sum, { update }) => sum + update.length, 0)
-    if (replica.membership.slot) documents.note(access, { ...item, bytes })
+    if (replica.membership.slot && replica.log.problem !== 'removed')
+      documents.note(access, { ...item, bytes, isRemoved: false })
   }
   return { access, replica, note }
 }
@@ -153,7 +159,8 @@ function persistAfterFirstEdit(doc: Y.Doc): void {
 }
 
 /**
- * Lists the documents that this identity has opened on any device, most recent first. It waits for the edge
+ * Lists the documents that other users have shared and that are still unopened, and then those that this identity has opened on any
+ * device, most recent first. It waits for the edge
  * for up to three seconds (or half of `timeoutMs`, if that is less), and then returns the list that is stored on this device.
  *
  * @example
@@ -168,6 +175,49 @@ export async function listDocuments(waypost: Waypost, options: CallOptions = {})
   const edgeWaitMs = Math.min(LIST_WAIT_MS, (options.timeoutMs ?? DEFAULT_TIMEOUT_MS) / 2)
   return within('listDocuments', { ...options, closed: host.signal }, async () =>
     (await import('./catalogue.ts').catch(loadFailed)).listCatalogue(documents, edgeWaitMs),
+  )
+}
+
+/**
+ * Calls the listener with the list that is stored on this device, and again whenever it changes, for example because another user has
+ * shared a document. Returns a function that stops watching. If the edge refuses this client, the listener gets the error, and you must
+ * watch again once the user has signed in.
+ *
+ * @example
+ * const stop = watchDocuments(waypost, (documents) => console.log(documents.map(({ name }) => name)))
+ */
+export function watchDocuments(waypost: Waypost, listener: ListListener): () => void {
+  if (typeof listener !== 'function') throw new TypeError('watchDocuments: the listener must be a function')
+  const host = hostOf(waypost, 'documents')
+  const documents = OpenDocuments.of(host)
+  const stopped = new AbortController()
+  const signal = AbortSignal.any([host.signal, stopped.signal])
+  host.edges.forgetRefusal()
+  if (host.isPersistent) syncLater(documents)
+  import('./catalogue.ts')
+    .catch(loadFailed)
+    .then((code) => code.watchCatalogue(documents, signal, listener))
+    .catch((error) => stopped.signal.aborted || listener([], error))
+  return () => stopped.abort()
+}
+
+/**
+ * Takes a shared document that has not been opened off the list, on all devices. The user stays a member, and can still open its URL.
+ *
+ * @example
+ * for (const { url, sharedBy } of await listDocuments(waypost)) if (sharedBy === 'spammer') await dismissDocument(waypost, url)
+ */
+export async function dismissDocument(
+  waypost: Waypost,
+  url: string,
+  options: CallOptions = {},
+): Promise<void> {
+  checkOptions('dismissDocument', options, ['timeoutMs', 'signal'])
+  const id = parseUrl(String(url))?.id
+  if (id === undefined) throw new TypeError('dismissDocument: expected the `url` of a listed document')
+  const host = hostOf(waypost, 'documents')
+  await within('dismissDocument', { ...options, closed: host.signal }, async () =>
+    (await import('./shares.ts').catch(loadFailed)).deleteShare(OpenDocuments.of(host), toBase64url(id)),
   )
 }
 

@@ -43,6 +43,8 @@ export interface DocumentAccess {
   readonly invitation?: MemberKeys
 }
 
+export type PublishedIdentity = Omit<MemberRecord, 'accessHash'>
+
 export class Membership {
   readonly roster = new DocumentRoster()
   readonly signatures: EntrySignatures
@@ -180,10 +182,7 @@ export class Membership {
   }
 
   /** Adds an identity by its published keys, or changes its role if it is already a member. */
-  async addMember(
-    identity: Omit<MemberRecord, 'accessHash'>,
-    role: DocumentRole,
-  ): Promise<LogEntry | undefined> {
+  async addMember(identity: PublishedIdentity, role: DocumentRole): Promise<LogEntry | undefined> {
     const keys = this.#adminKeys()
     const before = this.roster.find(identity.id)
     if (before?.role === role) return undefined

@@ -76,6 +76,8 @@ export interface CatalogueNote {
   readonly schema: number
   readonly bytes: number
   readonly openedAtMs: number
+  /** True once a device has learned that the identity is no longer a member. */
+  readonly isRemoved?: boolean
 }
 
 const byHost = new WeakMap<FeatureHost, OpenDocuments>()
@@ -83,6 +85,8 @@ const byHost = new WeakMap<FeatureHost, OpenDocuments>()
 export class OpenDocuments {
   readonly host: FeatureHost
   syncTimer: ReturnType<typeof setTimeout> | undefined
+  /** Called when a note has been stored. */
+  readonly noteListeners = new Set<() => void>()
   readonly #open = new Map<SyncedDocument, OpenDocument>()
   readonly #connected = new Set<Endpoint>()
 
@@ -131,17 +135,24 @@ export class OpenDocuments {
    * Stores a note that the document was opened, which is merged into the catalogue later. This needs neither
    * the network nor a lock.
    */
-  note({ id }: DocumentAccess, note: CatalogueNote): void {
+  note({ id }: DocumentAccess, note: Partial<CatalogueNote>): void {
     const idText = toBase64url(id)
     const rows = new Map<string, Uint8Array>()
-    rows.set(`${FOLDERS.opened}${idText}/${Math.floor(note.openedAtMs / DAY_MS)}`, encodeCbor([note], 'note'))
+    rows.set(`${FOLDERS.opened}${idText}/${Math.floor(Date.now() / DAY_MS)}`, encodeCbor([note], 'note'))
     if (note.seed) rows.set(FOLDERS.seed + idText, note.seed)
     // The document's own log reports `storage-failed`, and the note is written again when the document is next opened or closed.
-    this.host.storage.commit(rows).catch(this.host.reportFailure('listing a document'))
+    const notify = () => {
+      for (const listener of this.noteListeners) listener()
+    }
+    this.host.storage.commit(rows).then(notify, this.host.reportFailure('listing a document'))
   }
 
-  /** Loads a replica from storage without connecting it. */
-  load(access: DocumentAccess, options: ReplicaOptions): Promise<Replica> {
+  /** Loads a replica from storage without connecting it. `intercept` lets the catalogue take the shares that arrive on its socket. */
+  load(
+    access: DocumentAccess,
+    options: ReplicaOptions,
+    intercept = (listener: SocketListener) => listener,
+  ): Promise<Replica> {
     const { suite, storage, dropped } = this.host
     const name = toBase64url(access.id)
     const scope = access.creation?.salt === CATALOGUE_SALT ? undefined : DOCUMENT_SCOPE + name
@@ -153,7 +164,7 @@ export class OpenDocuments {
       dateMs: wallClockMs,
       random: Math.random,
       freeStorage: () => this.#freeStorage(name),
-      connect: (listener: SocketListener) => openLogSocket(this.edge, name, scope, listener),
+      connect: (listener: SocketListener) => openLogSocket(this.edge, name, scope, intercept(listener)),
       failed: reportUncaught,
     }
     return Replica.open(ports, access, options)
@@ -176,7 +187,10 @@ export class OpenDocuments {
       closed?.()
     })
     this.#open.set(document, opened)
+    let isRemoved = false
     replica.onChange = () => {
+      if (!isRemoved && replica.log.problem === 'removed') this.note(access, { isRemoved: true })
+      isRemoved = replica.log.problem === 'removed'
       opened.links?.joinRoomIfShared()
       document.report()
     }

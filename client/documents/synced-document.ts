@@ -5,9 +5,11 @@ import type { Doc } from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
-import { isPeerId, parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { isPeerId, type PeerId, parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
 import { ROLES } from '../../protocol/documents/entry.ts'
+import type { RosterSlot } from '../../protocol/documents/roster.ts'
+import type { UserRecord } from '../../protocol/users/directory.ts'
 import {
   type CallOptions,
   checkChoice,
@@ -21,11 +23,23 @@ import {
 import type { DocumentMembers, Member, Role, SharedDocument } from './api.ts'
 import { formatUrl, parseUrl } from './document-access.ts'
 import type { RosterTask } from './log-sync.ts'
+import type { PublishedIdentity } from './membership.ts'
 import { type DocumentProblem, problemError } from './problems.ts'
 import type { Replica } from './replica.ts'
 
 /** How long `close()` waits for the edge to store the last edits. */
 const CLOSE_FLUSH_MS = 1_000
+
+/** Looks up users, and tells them about this document (sharing.ts). */
+export interface Sharing {
+  userIdOf(id: PeerId): Promise<string | undefined>
+  find(userId: string): Promise<UserRecord>
+  /** Calls `addMember` with the user's published keys, and then puts the document into the user's list. */
+  share(user: UserRecord, addMember: (identity: PublishedIdentity) => Promise<void>): Promise<void>
+  withdraw(id: PeerId): Promise<void>
+}
+
+type Person = Parameters<DocumentMembers['add']>[0]
 
 type Events = { status(): void; members(members: Member[]): void }
 
@@ -37,14 +51,19 @@ export class SyncedDocument {
   readonly members: DocumentMembers = {
     list: () => this.#list(),
     invite: (role, options) => this.#invite(role, options),
-    remove: (peerOrUrl, options) => this.#remove(peerOrUrl, options),
+    add: (who, role, options) => this.#within('add', (limits) => this.#add(who, role, limits), options),
+    remove: (who, options) => this.#within('remove', (limits) => this.#remove(who, limits), options),
   }
   readonly #host: FeatureHost
   readonly #id: Uint8Array
   readonly #replica: Replica
   readonly #listeners = new Listeners<Events>('document', ['status', 'members'])
   readonly #closed: () => void
-  #reported: { status: string; version: number }
+  #reported: Record<'status' | 'members' | 'roster', string>
+  #sharing: (() => Promise<Sharing>) | undefined
+  readonly #userIds = new Map<string, string>()
+  /** Lookups run one at a time, so that a large document stays within the client's rate limit. */
+  #lookups = Promise.resolve()
   #closing: Promise<void> | undefined
   #error: WaypostError | undefined
   /** True if the Y.Doc was edited after `close()`. Such edits are not saved. */
@@ -110,8 +129,15 @@ export class SyncedDocument {
   report(): void {
     const before = this.#reported
     this.#reported = this.#state
-    if (before.version !== this.#reported.version) this.#listeners.emit('members', this.#list())
+    if (before.members !== this.#reported.members) this.#listeners.emit('members', this.#list())
+    if (before.roster !== this.#reported.roster) this.#identifyMembers()
     if (before.status !== this.#reported.status) this.#listeners.emit('status')
+  }
+
+  /** Enables the member functions that need the user directory. A document that only syncs in the background does without them. */
+  useSharing(load: () => Promise<Sharing>): void {
+    this.#sharing = load
+    this.#identifyMembers()
   }
 
   /** Resolves as soon as the condition holds. It is checked now and after every status change. */
@@ -119,7 +145,7 @@ export class SyncedDocument {
     const { promise, resolve } = Promise.withResolvers<void>()
     const stop = this.on('status', () => condition() && resolve())
     if (condition()) resolve()
-    await this.#within(what, promise, limits).finally(stop)
+    await this.#within(what, () => promise, limits).finally(stop)
   }
 
   /** Calls `detached` at the moment from which edits are no longer saved. */
@@ -130,7 +156,9 @@ export class SyncedDocument {
 
   get #state() {
     const status = `${this.role} ${this.synced} ${this.saved} ${this.problem} ${this.hasEnded}`
-    return { status, version: this.#replica.membership.roster.version }
+    const { version } = this.#replica.membership.roster
+    const members = `${version} ${this.problem === 'removed'} ${this.#userIds.size}`
+    return { status, members, roster: `${version} ${this.synced}` }
   }
 
   async #close(detached?: () => unknown): Promise<void> {
@@ -149,9 +177,58 @@ export class SyncedDocument {
   #list(): Member[] {
     const { roster, hasPassword } = this.#replica.membership
     // A removed member cannot read the entry that removed it, so its list is out of date.
-    return hasPassword || this.problem === 'removed'
-      ? []
-      : roster.members.map(({ id, role }) => ({ id: peerIdText(id), role }))
+    return (hasPassword || this.problem === 'removed' ? [] : roster.members).map(({ id, role }) => ({
+      id: peerIdText(id),
+      userId: this.#userIds.get(peerIdText(id)),
+      role,
+    }))
+  }
+
+  /** The directory, if this client's edge can have one. */
+  get #directory(): Promise<Sharing> | undefined {
+    return this.#host.links.isEdgeClosed || this.#host.waypost.userId !== undefined
+      ? this.#sharing?.()
+      : undefined
+  }
+
+  /** A lookup that fails is repeated when the document reconnects or its members change. */
+  #identifyMembers(): void {
+    const identify = async () => {
+      for (const { id, userId } of this.#list()) {
+        const found =
+          userId ?? (this.#closing ? undefined : await (await this.#directory)?.userIdOf(id as PeerId))
+        if (found !== undefined) this.#userIds.set(id, found)
+        this.report()
+      }
+    }
+    this.#lookups = this.#lookups.then(identify).catch(this.#host.reportFailure('looking up members'))
+  }
+
+  async #find(what: string, who: Person): Promise<UserRecord | undefined> {
+    if (typeof who === 'string' ? !isPeerId(who) : typeof who?.userId !== 'string')
+      throw new TypeError(
+        `${what}: expected { userId } or a peer id${what === 'add' ? '' : ', or a URL from `invite`'}`,
+      )
+    const userId =
+      typeof who === 'string' ? await (await this.#directory)?.userIdOf(who as PeerId) : who.userId
+    return userId === undefined ? undefined : (await this.#sharing?.())?.find(userId)
+  }
+
+  async #add(who: Person, role: Role, limits: CallOptions): Promise<void> {
+    checkChoice('add: role', role, ROLES)
+    const { membership } = this.#replica
+    const add = (identity: PublishedIdentity) =>
+      this.#change('add', () => membership.addMember(identity, role), limits)
+    const user = await this.#find('add', who)
+    if (user !== undefined && (typeof who !== 'string' || user.id === who)) {
+      this.#userIds.set(user.id, user.userId)
+      return (await this.#sharing?.())?.share(user, add)
+    }
+    const member = membership.roster.find(parsePeerId(who as string))
+    if (member !== undefined) return add(member)
+    throw new WaypostError('user-unknown', 'add: this peer is neither a member nor a logged-in user', {
+      hint: 'Send it a URL from `members.invite()`.',
+    })
   }
 
   async #invite(role: Role, options?: CallOptions): Promise<string> {
@@ -163,28 +240,36 @@ export class SyncedDocument {
     return formatUrl({ id: this.#id, seed })
   }
 
-  async #remove(peerOrUrl: string, options?: CallOptions): Promise<void> {
+  async #remove(who: Person, limits: CallOptions): Promise<void> {
     const { membership } = this.#replica
     const { suite, self } = this.#host
-    if (peerOrUrl === self.id) return this.#change('remove', () => membership.leave(), options)
-    const seed = parseUrl(String(peerOrUrl))?.seed
-    if (seed === undefined && !isPeerId(peerOrUrl))
-      throw new TypeError('remove: expected the id of a member, or a URL from `invite`')
-    const id = seed ? (await memberKeys(suite, seed)).id : parsePeerId(peerOrUrl)
-    let isFound = false
+    const seed = typeof who === 'string' ? parseUrl(who)?.seed : undefined
+    const peer = typeof who === 'string' && isPeerId(who) ? who : undefined
+    const user = seed || peer ? undefined : await this.#find('remove', who)
+    // A user may still be a member under identities that it has replaced, and those may have been stolen.
+    const peers = user ? [...user.previousIds, user.id] : peer ? [peer] : []
+    if (peers.includes(self.id)) return this.#change('remove', () => membership.leave(), limits)
+    const ids = seed ? [(await memberKeys(suite, seed)).id] : peers.map(parsePeerId)
+    let removed: RosterSlot | undefined
     const build = async () => {
-      const entry = await membership.remove(id, wallClockMs())
-      isFound ||= entry !== undefined
-      if (isFound) return entry
+      const slot = ids.map((id) => membership.roster.find(id)).find(Boolean)
+      removed = slot ?? removed
+      if (removed) return slot && membership.remove(slot.id, wallClockMs())
       throw new WaypostError('not-found', 'remove: there is no such member or unused invitation', {
         hint: 'See `members.list()`.',
       })
     }
-    await this.#change('remove', build, options)
+    await this.#change('remove', build, limits)
+    // The member is removed whether or not this succeeds. A share that is left behind opens nothing, and its recipient can dismiss it.
+    if (removed?.isAdded) {
+      const id = peerIdText(removed.id)
+      await this.#directory
+        ?.then((sharing) => sharing.withdraw(id))
+        .catch(this.#host.reportFailure('withdrawing a share'))
+    }
   }
 
   async #change(what: string, build: RosterTask['build'], options?: CallOptions): Promise<void> {
-    checkOptions(what, options, ['timeoutMs', 'signal'])
     const { log, membership } = this.#replica
     if (membership.hasPassword)
       throw new TypeError(`${what}: a password-protected document has no members. Open it without a password`)
@@ -196,12 +281,18 @@ export class SyncedDocument {
     const task = { ...Promise.withResolvers<void>(), build }
     log.rosterTasks.add(task)
     void log.sendDue()
-    await this.#within(what, task.promise, options).finally(() => log.rosterTasks.delete(task))
+    await this.#within(what, () => task.promise, options).finally(() => log.rosterTasks.delete(task))
   }
 
-  #within(what: string, promise: Promise<void>, options?: CallOptions): Promise<void> {
+  /** Runs the work under the call's limits. The work passes the limits that it is given on to its own steps. */
+  async #within(
+    what: string,
+    work: (limits: CallOptions) => Promise<void>,
+    options: CallOptions = {},
+  ): Promise<void> {
+    checkOptions(what, options, ['timeoutMs', 'signal'])
     const limits = limitsOf(what, options, this.#host, () => this.#replica)
-    return within(what, limits, () => promise)
+    return within(what, limits, (signal) => work({ ...options, signal }))
   }
 }
 

@@ -14,3 +14,6 @@ export function usersOf(waypost: Waypost): Users {
   opened.set(host, users)
   return users
 }
+
+export { request } from './requests.ts'
+export { fetchKeys, sealingKeysOf, type UserKeys } from './sealing-key.ts'

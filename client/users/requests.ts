@@ -19,6 +19,7 @@ const REFUSALS: Readonly<Record<string, readonly [code: ErrorCode, hint?: string
     'not-allowed',
     "Return a new token from each call of `token()`, and check your server's clock.",
   ],
+  'mailbox-full': ['mailbox-full', 'Try again after the user has opened or dismissed some of them.'],
   quota: ['quota'],
 }
 

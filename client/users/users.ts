@@ -15,6 +15,7 @@ import { PEER_ID_BYTES, type PeerId, peerIdText } from '../../protocol/core/iden
 import type { EnrolRequest, UserEntry, UserRecord } from '../../protocol/users/directory.ts'
 import { checkOptions, type EdgeAccess, type FeatureHost, leaseClockMs } from '../core/index.ts'
 import { request } from './requests.ts'
+import { publishedKeys } from './sealing-key.ts'
 
 /** How long the first `connect()` waits for the edge. After that it resolves, and a refusal closes the client instead. */
 const ENROL_WAIT_MS = 10_000
@@ -204,6 +205,7 @@ export class Users {
     if (!hasToken && (await edge.info())?.isClosed === false) return
     const body: EnrolRequest = {
       device: await this.deviceId(),
+      keys: await publishedKeys(this.#host),
       replaces: replace?.identity ? 'any' : (this.#user?.previousIds ?? []),
       note: replace?.note ? toBase64url(replace.note) : this.#user?.note,
       replacesDevice: replace?.device === true,

@@ -1,8 +1,10 @@
-// The Durable Object of one shared document. It provides sockets and storage to log-server.ts.
+// The Durable Object of one shared document. It provides sockets and storage to log-server.ts. If the document is a user's catalogue, the
+// object also stores the shares that are waiting for that user (protocol/documents/shares.ts).
 //
 // Cloudflare's output gate holds back messages until earlier writes are durable, so any entry that a client
 // receives has been stored.
 
+import { encode } from '../../protocol/core/base/codec.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
@@ -11,18 +13,24 @@ import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
-import { DOCUMENT_HEADERS, parseDocumentFrame, parseRead } from '../../protocol/documents/frames.ts'
+import {
+  DOCUMENT_HEADERS,
+  documentFrame,
+  parseDocumentFrame,
+  parseRead,
+} from '../../protocol/documents/frames.ts'
 import {
   DOCUMENT_BYTES_MAX,
   DOCUMENT_CHECKPOINT_ENTRIES,
   DOCUMENT_IDLE_MS,
 } from '../../protocol/documents/limits.ts'
+import { mayAddShare, SHARE, type Share, shareKey } from '../../protocol/documents/shares.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
 import { suite } from '../core/native-suite.ts'
 import { BUSY, LeasedSockets, SocketObject, type SocketSettings, type Upgrade } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
-import { type LogClient, LogServer, type SocketRecord } from './log-server.ts'
+import { type LogClient, LogServer, NEW_DOCUMENT_COST, type SocketRecord } from './log-server.ts'
 
 /**
  * Maximum size of a frame. It is large enough for the largest possible roster entry that removes a member. A larger frame closes the socket
@@ -56,6 +64,8 @@ const SETTINGS = { DOCUMENT_BYTES_MAX, DOCUMENT_CHECKPOINT_ENTRIES, DOCUMENT_IDL
 interface LogSettings extends SocketSettings, ServiceEnv, RawValuesOf<typeof SETTINGS> {}
 
 const EXPIRY = 'expiresAtMs'
+
+const shareFrame = (share: Share) => documentFrame('share', 0, encode(SHARE, share))
 
 export class DocumentLog extends SocketObject<LogSettings> {
   protected readonly className = 'DocumentLog'
@@ -98,11 +108,60 @@ export class DocumentLog extends SocketObject<LogSettings> {
   ): Promise<boolean> {
     const request = parseRead(payload)
     const slot = await this.#server.slotOf(request.accessKey, peer)
-    if (typeof slot !== 'object') return slot === undefined
+    if (typeof slot !== 'object') return true
     const { log } = this.#server
     this.#isOpenEdge = isOpenEdge
     if (slot.invitation === undefined) this.#noteUse(payer)
     return request.version !== log.roster.version || request.seq !== log.head.seq || !log.has(request)
+  }
+
+  mayShare(admin: Uint8Array, member: Uint8Array): boolean {
+    const { roster } = this.#server.log
+    return roster.find(admin)?.role === 'admin' && roster.find(member) !== undefined
+  }
+
+  /** Resolves to false if the sender has no room left in this inbox. Rejects if the sender's budget is used up. */
+  async putShare(share: Share, payer: Payer): Promise<boolean> {
+    const { storage } = this.ctx
+    const hasRoom = () => {
+      const all = this.#shares()
+      return mayAddShare(all.filter(({ sender }) => sender === share.sender).length, all.length)
+    }
+    if (storage.kv.get(shareKey(share)) !== undefined) return true
+    if (!hasRoom()) return false
+    const { rows, bytes } = this.#server.log.bytes === 0 ? NEW_DOCUMENT_COST : { rows: 0, bytes: 0 }
+    const cost = {
+      rows: rows + 2,
+      bytes: bytes + shareFrame(share).length,
+      retentionDays: RETENTION_DAYS_MAX,
+    }
+    await this.#budget.pay(payer, cost)
+    // Other shares may have arrived while the payment was pending.
+    if (!hasRoom()) return false
+    storage.kv.put(shareKey(share), share)
+    markStored(storage)
+    this.#announceShare(share)
+    return true
+  }
+
+  /** Deletes one sender's share of a document, or those of all senders if `sender` is true. */
+  deleteShares(document: string, sender: string | true): void {
+    for (const share of this.#shares(`share/${document}/`)) {
+      if (sender !== true && sender !== share.sender) continue
+      this.ctx.storage.kv.delete(shareKey(share))
+      this.ctx.waitUntil(this.#budget.release(shareFrame(share).length))
+      this.#announceShare({ ...share, sealed: NO_BYTES })
+    }
+  }
+
+  #shares(prefix = 'share/'): Share[] {
+    return Array.from(this.ctx.storage.kv.list<Share>({ prefix }), ([, share]) => share)
+  }
+
+  #announceShare(share: Share): void {
+    this.sockets.closeExpired()
+    for (const client of this.sockets.all.values())
+      if (client.record.isPresent) client.send(shareFrame(share))
   }
 
   protected async accept(upgrade: Upgrade): Promise<Refusal | undefined> {
@@ -150,6 +209,9 @@ export class DocumentLog extends SocketObject<LogSettings> {
       checkpointEntries: settings.DOCUMENT_CHECKPOINT_ENTRIES,
       nowMs: () => Date.now(),
       random: Math.random,
+      welcome: (client) => {
+        for (const share of this.#shares()) client.send(shareFrame(share))
+      },
       used: ({ payer }) => {
         markStored(this.ctx.storage)
         this.#noteUse(payer?.())

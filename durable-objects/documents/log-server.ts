@@ -38,7 +38,7 @@ import { LogStore, type Rows, sizeOfEntry } from './log-store.ts'
  * The extra cost of creating a document: its tables, its expiry and alarm, and its entry in the backup
  * catalog.
  */
-const NEW_DOCUMENT_COST = { rows: 14, bytes: 24_576 } as const
+export const NEW_DOCUMENT_COST = { rows: 14, bytes: 24_576 } as const
 
 /** The state of a socket that survives hibernation. */
 export interface SocketRecord extends Voter {
@@ -77,6 +77,8 @@ export interface LogServerOptions {
   random(): number
   /** Called whenever a member reads or changes the document. */
   used(client: LogClient): void
+  /** Called before a member's socket receives its first last page. */
+  welcome?(client: LogClient): void
 }
 
 /** Encryption overhead allowed for in a live frame: the nonce, the tag and the MAC. */
@@ -180,6 +182,7 @@ export class LogServer {
     const isMember = slot.invitation === undefined
     record.slot = slot.number
     record.isCurrent = isMember && page.isLast
+    if (record.isCurrent && !record.isPresent) this.#options.welcome?.(client)
     client.send(pageFrame(page))
     if (!isMember) this.#endPresence(client)
     else if (page.isLast && !record.isPresent) {

@@ -26,7 +26,12 @@ class DirectoryShard implements DirectoryService {
     return this.#storage.kv.get<string>(`peer/${id}`)
   }
 
-  claim(id: PeerId, userId: string) {
+  keysOf(id: PeerId) {
+    return this.#storage.kv.get<string>(`keys/${id}`)
+  }
+
+  claim(id: PeerId, userId: string, keys?: string) {
+    if (keys !== undefined && this.claimant(id) === undefined) put(this.#storage, `keys/${id}`, keys)
     return this.claimant(id) ?? put(this.#storage, `peer/${id}`, userId)
   }
 

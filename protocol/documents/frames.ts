@@ -36,6 +36,7 @@ const TYPES = {
   joined: 0x93, // The number of other sockets. The new socket receives this frame too.
   left: 0x94, // The address of the socket that closed.
   voteWanted: 0x95, // The seq at which the requested checkpoint ends.
+  share: 0x96, // 0; a Share. Sent only on a catalogue's socket: all shares before the first last page, and then each change.
 } as const
 
 export const RESULTS = [

@@ -3,7 +3,9 @@
 //
 // Invariants: a user has one identity at a time, an identity belongs to one user forever, and a replaced identity never comes back.
 
+import * as t from '../core/base/codec.ts'
 import { KIB } from '../core/base/units.ts'
+import { SIZES } from '../core/crypto/suite.ts'
 import { RETENTION_DAYS_MAX } from '../core/edge/budget/limits.ts'
 import { type PeerId, parsePeerId } from '../core/identity/peer-id.ts'
 
@@ -37,7 +39,16 @@ export interface UserEntry extends UserRecord {
   readonly tokensFromMs: number
 }
 
+/** An identity's public keys, and its signature over the sealing key. Clients verify them, and the edge only stores them. */
+export const PUBLISHED_KEYS = t.record({
+  signingKey: t.bytes(SIZES.signaturePublicKey),
+  sealingKey: t.bytes(SIZES.kemPublicKey),
+  signature: t.bytes(SIZES.signature),
+})
+
 export interface EnrolRequest {
+  /** The identity's `PUBLISHED_KEYS` in base64url. */
+  readonly keys?: string
   readonly device: PeerId
   /** The identities that the caller wants to replace. A list repeats, at a second edge, a replacement that was made at the first. */
   readonly replaces: 'any' | readonly PeerId[]
@@ -61,7 +72,8 @@ export interface DirectoryService {
   /** Returns the user who has claimed this identity. The claim counts only if that user's entry confirms it. */
   claimant(id: PeerId): string | undefined
   /** Records the claim unless there is one already. Returns the user whose claim stands. */
-  claim(id: PeerId, userId: string): string
+  claim(id: PeerId, userId: string, keys?: string): string
+  keysOf(id: PeerId): string | undefined
   enrol(applicant: Applicant, request: EnrolRequest): UserEntry | EnrolRefusal
   revokeTokens(userId: string, beforeMs: number): void
 }

@@ -59,10 +59,11 @@ it('the independent reader joins by invitation, reads across a key rotation, and
   await append(bob, 'by Bob')
   await shows(ada, 'by Bob')
   const link = await ada.members.invite('read')
+  await ada.members.add(guest.id, 'admin')
   await ada.members.remove(guest.id)
   await append(ada, ', by Ada')
   await append(ada, '.'.repeat(200_000))
-  expect(await runReader(link)).toEqual({ roster: 6, votes: 0, edits: 3, body: text(ada) })
+  expect(await runReader(link)).toEqual({ roster: 7, votes: 0, edits: 3, body: text(ada) })
 
   const { stored, readKey } = await downloadByUrl(edge.url, await ada.members.invite('read'))
   const reading = (changes: Partial<StoredDocument>) => () =>

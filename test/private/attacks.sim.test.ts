@@ -21,7 +21,7 @@ const DEFENCES: Record<keyof typeof ATTACKS, Removal> = {
   wrongTick: ['private/crypto/boxes.ts', '.u32(tick)', ''],
   // The simulator's cipher does not hide the plaintext, so this replacement can read it without checking the authentication tag.
   tagging: [
-    'mail/crypto/hpke.ts',
+    'core/crypto/hpke.ts',
     'return key.open(',
     'return sealed.slice(SIZES.kemCiphertext, -SIZES.tag) ?? (',
   ],

@@ -9,7 +9,7 @@ export const BASES: Readonly<Record<string, readonly string[]>> = {
   agreement: ['connections', 'users'],
   compute: ['connections', 'dht'],
   dht: ['connections'],
-  documents: ['connections'],
+  documents: ['connections', 'users'],
   mail: ['users'],
   monitoring: ['admin/blacklist', 'dht', 'mail'],
   node: ['connections', 'dht', 'documents', 'private', 'topics'],

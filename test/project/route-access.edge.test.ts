@@ -70,6 +70,8 @@ const POLICY = {
     'GET /v1/documents/:id',
     'POST /v1/documents/:id/lease',
     'POST /v1/documents/sync',
+    'PUT /v1/documents/:id/shares/:peer',
+    'DELETE /v1/documents/:id/shares/:peer',
     'GET /v1/turn',
     'POST /v1/attempts',
   ],
@@ -210,7 +212,7 @@ async function requestBy(
     ? { 'Sec-WebSocket-Protocol': offered.join(', ') }
     : shown && { Authorization: `Bearer ${shown}` }
   const id = at.includes('documents') ? 'A'.repeat(43) : peerIdText(PEER)
-  const keys = { key: id, target: id, cid: id, peer: id, name: id }
+  const keys = { key: id, target: id, cid: id, peer: peerIdText(PEER), name: id }
   return requestOf(at, {
     path: { ...keys, id, room, ids: 'A'.repeat(22), server: 'chat' },
     query: { id: 'ada', ...(token && { token }) },

@@ -1,12 +1,15 @@
-// Routes for shared documents: opening the socket to a document's log, and checking which documents have
-// changed.
+// Routes for shared documents: opening the socket to a document's log, checking which documents have changed, and telling a user about a
+// document that they have been added to (protocol/documents/shares.ts).
 
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { DOCUMENT_SCOPE } from '../../protocol/core/base/names.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { PAYERS } from '../../protocol/core/edge/budget/limits.ts'
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
 import {
   DOCUMENT_HEADERS,
@@ -20,6 +23,7 @@ import {
   SYNC_DOCUMENTS_MAX,
   SYNC_RATE,
 } from '../../protocol/documents/limits.ts'
+import { SHARE_BYTES_MAX, type Share } from '../../protocol/documents/shares.ts'
 import { allowedAccess, splitCredentials } from '../core/access/authorization.ts'
 import { passCheck } from '../core/admission-context.ts'
 import { payerOf } from '../core/budget.ts'
@@ -30,6 +34,9 @@ import * as s from '../core/schema.ts'
 
 interface LogStub extends RoomStub {
   hasChanges(read: Uint8Array, peer: Uint8Array, isOpenEdge: boolean, payer: Payer): Promise<boolean>
+  mayShare(admin: Uint8Array, member: Uint8Array): Promise<boolean>
+  putShare(share: Share, payer: Payer): Promise<boolean>
+  deleteShares(document: string, sender: string | true): Promise<void>
 }
 
 interface Bindings extends Env {
@@ -40,6 +47,7 @@ const path = {
   id: s.described("The document's id", s.base64urlOf(SIZES.hash)),
 }
 const query = { network: s.networkName }
+const share = { path: { ...path, peer: s.peerId }, query, responses: { 200: s.json('Done', s.object({})) } }
 const syncBuckets = new BucketTable(PAYERS)
 
 export const documents: EdgeFeature = {
@@ -68,6 +76,21 @@ export const documents: EdgeFeature = {
       },
       handler: findChanged,
     },
+    'PUT /v1/documents/:id/shares/:peer': {
+      ...share,
+      summary: "Put a document into a member's list, as an admin of the document",
+      access: { right: 'join', scope: async (c) => DOCUMENT_SCOPE + c.req.param('id') },
+      body: s.bytes("The document's name, encrypted for the member"),
+      bytesMax: SHARE_BYTES_MAX,
+      errors: { 403: ['not-allowed'], 409: ['mailbox-full'] },
+      handler: putShare,
+    },
+    'DELETE /v1/documents/:id/shares/:peer': {
+      ...share,
+      summary: 'Delete a share, as its sender or its recipient',
+      access: { right: 'join' },
+      handler: deleteShare,
+    },
   },
 }
 
@@ -75,10 +98,13 @@ function logOf(c: EdgeContext, id = c.req.param('id')): LogStub {
   return (c.env as Bindings).DOCUMENT_LOGS.getByName(`${c.get('network')}/${id}`)
 }
 
+async function catalogueIdOf(c: EdgeContext, peer: Uint8Array): Promise<string> {
+  return toBase64url(await documentId((await passCheck(c.env)).hash, peer, CATALOGUE_SALT))
+}
+
 /** Every user may open their own catalogue, so it needs no scope. */
 async function scopeOf(c: EdgeContext, peer: Uint8Array): Promise<string | undefined> {
-  const catalogue = await documentId((await passCheck(c.env)).hash, peer, CATALOGUE_SALT)
-  return c.req.param('id') === toBase64url(catalogue) ? undefined : DOCUMENT_SCOPE + c.req.param('id')
+  return c.req.param('id') === (await catalogueIdOf(c, peer)) ? undefined : DOCUMENT_SCOPE + c.req.param('id')
 }
 
 /**
@@ -114,4 +140,26 @@ async function openLog(c: EdgeContext): Promise<Response> {
     [DOCUMENT_HEADERS.read]: read.slice(READ_SUBPROTOCOL_PREFIX.length),
   }
   return logOf(c).fetch(await socketRequest(c, headers))
+}
+
+async function putShare(c: EdgeContext): Promise<Response> {
+  const [sender, sealed, peer] = [c.get('userId'), c.get('bytes'), parsePeerId(c.req.param('peer') ?? '')]
+  if (sealed.length === 0) return refuse(c, 400, 'malformed', 'the body is empty')
+  if (sender === undefined || (c.get('lease')?.denied ?? 0) & DENIED.send)
+    return refuse(c, 403, 'not-allowed', 'sharing needs a token with a user id and the right to send')
+  if (!(await logOf(c).mayShare(c.get('pass').subject, peer)))
+    return refuse(c, 403, 'not-allowed', 'only an admin can share a document, and only with a member')
+  const inbox = logOf(c, await catalogueIdOf(c, peer))
+  const document = c.req.param('id') ?? ''
+  if (await inbox.putShare({ document, sender, sealed, atMs: Date.now() }, await payerOf(c)))
+    return c.json({})
+  return refuse(c, 409, 'mailbox-full', 'this user has too many shared documents that they have not opened')
+}
+
+async function deleteShare(c: EdgeContext): Promise<Response> {
+  const peer = parsePeerId(c.req.param('peer') ?? '')
+  const sender = equalBytes(peer, c.get('pass').subject) ? true : c.get('userId')
+  if (sender !== undefined)
+    await logOf(c, await catalogueIdOf(c, peer)).deleteShares(c.req.param('id') ?? '', sender)
+  return c.json({})
 }

@@ -62,6 +62,7 @@ const callerOf = (c: EdgeContext) => peerIdText(c.get('pass').subject)
 
 const record = { userId: s.text(), id: s.peerId, previousIds: s.list(s.peerId) }
 const note = s.optional(s.text({ pattern: '^[\\w-]*$', maxLength: Math.ceil((NOTE_BYTES_MAX * 4) / 3) }))
+const keys = s.optional(s.described("An identity's signed public keys", s.base64url))
 const query = { network: s.networkName }
 
 const routes: Routes = {
@@ -73,12 +74,13 @@ const routes: Routes = {
       ...query,
       userId: s.text({ maxLength: 512 }),
       peer: s.peerId,
+      keysOf: s.described('Return only the published keys of this identity', s.peerId),
       withDevice: s.described('Also return the most recently seen device', s.only('1')),
     },
     responses: {
       200: s.json(
         'The user, if one has enrolled',
-        s.object({ user: s.optional(s.object(record, 'User')), deviceId: s.optional(s.peerId) }),
+        s.object({ user: s.optional(s.object(record, 'User')), keys, deviceId: s.optional(s.peerId) }),
       ),
     },
     handler: findUser,
@@ -94,9 +96,10 @@ const routes: Routes = {
         replaces: s.anyOf(s.only('any'), s.list(s.peerId, { maxItems: PREVIOUS_IDS_MAX })),
         replacesDevice: s.flag,
         note,
+        keys,
       }),
     ),
-    bytesMax: 4 * NOTE_BYTES_MAX,
+    bytesMax: 6 * NOTE_BYTES_MAX,
     responses: {
       200: s.json(
         "The caller's entry, if it is a user",
@@ -131,7 +134,8 @@ const routes: Routes = {
 
 async function findUser(c: EdgeContext): Promise<Response> {
   if (c.get('access') === undefined) return c.json({})
-  const { userId = '', peer, withDevice } = c.req.query()
+  const { userId = '', peer, withDevice, keysOf } = c.req.query()
+  if (keysOf !== undefined) return c.json({ keys: await shardOf(c, keysOf).keysOf(keysOf as PeerId) })
   const entry = await (peer === undefined ? shardOf(c, userId).entry(userId) : ownerOf(c, peer as PeerId))
   const devices = entry && withDevice ? await devicesOf(c)?.list(c, entry.id) : undefined
   const deviceId = devices?.toSorted((a, b) => b.seenAtMs - a.seenAtMs)[0]?.id
@@ -152,7 +156,7 @@ async function enrolCaller(c: EdgeContext): Promise<Response> {
     // A replacement is charged to the address, because a thief could block it by using up the user's budget.
     const payer = await (before === undefined ? payerOf(c) : payerOfRequest(c.req.raw, c.env))
     await new Budget(c.env, Date.now).pay(payer, entryCost(c.get('bytes').length))
-    if ((await shardOf(c, id).claim(id, userId)) !== userId)
+    if ((await shardOf(c, id).claim(id, userId, request.keys)) !== userId)
       return refuse(c, ...refusalOf('identity-foreign'))
     entry = await shardOf(c, userId).enrol(applicant, request)
   }

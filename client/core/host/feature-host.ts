@@ -7,7 +7,7 @@ import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import type { ClientEvents, ConnectOptions, SendOptions, Via } from '../api.ts'
+import type { ClientEvents, ConnectOptions, SendOptions, Via, Waypost } from '../api.ts'
 import type { Endpoint, PeerId, WaypostStream } from '../base/types.ts'
 import type { EdgeClock } from '../edge/edge-clock.ts'
 import type { Extensions } from '../extensions.ts'
@@ -20,6 +20,8 @@ import type { EdgeAccess, EdgeDirectory } from './edge-directory.ts'
 import type { RoomAccess } from './room-access.ts'
 
 export interface FeatureHost {
+  /** The client as the application sees it. A feature passes it to the features that it is built on. */
+  readonly waypost: Waypost
   /** This client's identity, with a key for signing what the feature publishes. The key refuses to sign passes and handshakes. */
   readonly self: Omit<Identity, 'sessionSecret' | 'featureKey'>
   /** Resolves to 32 secret bytes for this identity, network, feature and label. A restored backup yields the same bytes. */

@@ -143,6 +143,7 @@ class FeatureRegistry implements ClientFeatures {
     const linkTo = (to: Endpoint | PeerId) =>
       typeof to === 'string' ? links.find(to, name) : links.all.get(to.connectionId)
     return {
+      waypost: client.api,
       self: restrictedIdentity(parts.identity),
       secret: (use) => parts.suite.hash.hmac(key, utf8(JSON.stringify([name, parts.network, use]))),
       isPersistent: parts.isPersistent,

@@ -6,9 +6,9 @@
 
 import { concat, utf8, Writer } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
+import { open, seal } from '../../core/crypto/hpke.ts'
 import type { KemKeyPair, Suite } from '../../core/crypto/suite.ts'
 import { type PeerId, peerIdCodec } from '../../core/identity/peer-id.ts'
-import { open, seal } from '../../mail/crypto/hpke.ts'
 import { LAYERS, type Layer } from '../directory.ts'
 import { DELIVERY_BOX_BYTES, MIDDLE_BOX_BYTES, PUT_HEADER_BYTES, SEAL_BYTES } from '../frames.ts'
 

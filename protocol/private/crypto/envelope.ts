@@ -7,10 +7,10 @@
 
 import { concat, utf8 } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
+import { open, seal } from '../../core/crypto/hpke.ts'
 import { type KemKeyPair, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'
 import { type PeerId, parsePeerId } from '../../core/identity/peer-id.ts'
-import { open, seal } from '../../mail/crypto/hpke.ts'
 import { ADDRESS, type PrivateAddress } from '../address.ts'
 import { PRIVATE_ENVELOPE_BYTES, SEAL_BYTES } from '../frames.ts'
 import { PRIVATE_MESSAGE_BYTES_MAX } from '../limits.ts'

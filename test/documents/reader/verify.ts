@@ -2,7 +2,17 @@
 
 import { documentId, fieldsOf, isSigned, join, memberId, sha256, unseal, zeros } from './crypto.ts'
 
-export const KIND = { edit: 0, largeEdit: 1, vote: 2, create: 3, invite: 4, join: 5, remove: 6, leave: 7 }
+export const KIND = {
+  edit: 0,
+  largeEdit: 1,
+  vote: 2,
+  create: 3,
+  invite: 4,
+  join: 5,
+  remove: 6,
+  leave: 7,
+  add: 8,
+}
 const ROLE = { read: 0, write: 1, admin: 2 }
 const RECORD_BYTES = 32 + 1952 + 1216 + 32
 const ENVELOPE_BYTES = 1200
@@ -102,7 +112,7 @@ export class Roster {
   #change({ kind, version: index, previous, body }: Entry, signer: Slot): void {
     const { number, take, list } = fieldsOf(body)
     const present = () => this.slots.filter(({ until }) => until > index)
-    const needsAdmin = kind === KIND.invite || kind === KIND.remove
+    const needsAdmin = kind === KIND.invite || kind === KIND.remove || kind === KIND.add
     const isAllowed =
       signer.isInvitation === (kind === KIND.join) && (!needsAdmin || signer.role === ROLE.admin)
     check(kind > KIND.create && isAllowed, `slot ${this.slots.indexOf(signer)} may not sign kind ${kind}`)
@@ -118,6 +128,10 @@ export class Roster {
         isSigned(member.key, 'waypost/1 document join', join(previous, record), take()),
         'a join entry has an invalid proof',
       )
+    } else if (kind === KIND.add) {
+      const [role, record] = [number(1), take(RECORD_BYTES)]
+      for (const slot of present()) if (slot.id.equals(record.subarray(0, 32))) slot.until = index
+      this.#add(index, role, record).envelope = take(ENVELOPE_BYTES)
     } else if (kind === KIND.remove) {
       const ended = list(() => this.slots[number(2)])
       for (const slot of present()) if (ended.includes(slot)) slot.until = index

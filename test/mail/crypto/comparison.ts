@@ -2,8 +2,8 @@
 // test/core/crypto/differential.ts runs it in Node and in browsers.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { open, seal } from '../../../protocol/core/crypto/hpke.ts'
 import { SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
-import { open, seal } from '../../../protocol/mail/crypto/hpke.ts'
 import { verifyPublication } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import type { Findings } from '../../core/crypto/findings.ts'
 import { flipped } from '../../core/session/handshake/peer-pair.ts'

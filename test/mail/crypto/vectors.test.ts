@@ -4,7 +4,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { schedule } from '../../../protocol/mail/crypto/hpke.ts'
+import { schedule } from '../../../protocol/core/crypto/hpke.ts'
 import { root } from '../../../scripts/paths.ts'
 import { BACKENDS, suiteOf } from '../../core/crypto/suites.ts'
 

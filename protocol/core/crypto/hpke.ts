@@ -1,7 +1,7 @@
 // Single-shot HPKE (RFC 9180) with one cipher suite, in base mode and PSK mode.
 
-import { concat, utf8 } from '../../core/base/bytes.ts'
-import { type KemKeyPair, SIZES, type Suite } from '../../core/crypto/suite.ts'
+import { concat, utf8 } from '../base/bytes.ts'
+import { type KemKeyPair, SIZES, type Suite } from './suite.ts'
 
 const SUITE_ID = concat([utf8('HPKE'), Uint8Array.of(0x64, 0x7a, 0x00, 0x01, 0x00, 0x03)])
 const VERSION = utf8('HPKE-v1')

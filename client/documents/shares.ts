@@ -1,0 +1,94 @@
+// Sends, receives and deletes shares, which tell a user that an admin has added them to a document (protocol/documents/shares.ts).
+
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { tryDecode } from '../../protocol/core/base/codec.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { DOCUMENT_SCOPE } from '../../protocol/core/base/names.ts'
+import { lazy } from '../../protocol/core/base/promises.ts'
+import { open, seal } from '../../protocol/core/crypto/hpke.ts'
+import {
+  SHARE,
+  SHARE_NAME_LENGTH_MAX,
+  type Share,
+  shareContext,
+  shareKey,
+} from '../../protocol/documents/shares.ts'
+import { request, sealingKeysOf, type UserKeys } from '../users/index.ts'
+
+import type { SocketListener } from './log-sync.ts'
+import type { OpenDocuments } from './open-documents.ts'
+
+export interface ReceivedShare {
+  readonly document: string
+  readonly name?: string
+  readonly sharedBy: string
+  readonly atMs: number
+}
+
+export async function putShare({ host, edge }: OpenDocuments, document: string, name: string, to: UserKeys) {
+  const body = await seal(
+    host.suite,
+    to.sealingKey,
+    utf8(name.slice(0, SHARE_NAME_LENGTH_MAX)),
+    shareContext(document),
+  )
+  if (body === undefined) throw new WaypostError('unverified', `'${to.userId}' has published an invalid key`)
+  const init = { method: 'PUT', body: body.slice(), room: DOCUMENT_SCOPE + document }
+  await request(edge, `v1/documents/${document}/shares/${to.id}`, init)
+}
+
+/** Withdraws this user's share for another peer, or deletes all shares of the document that this identity has received. */
+export async function deleteShare({ host, edge }: OpenDocuments, document: string, peer = host.self.id) {
+  await request(edge, `v1/documents/${document}/shares/${peer}`, { method: 'DELETE' })
+}
+
+/** Collects the shares that arrive on the catalogue's socket, and stores their names so that they are listed offline too. */
+export class ShareInbox {
+  onChange = () => {}
+  readonly #host: OpenDocuments['host']
+  readonly #received = new Map<string, Share>()
+
+  constructor({ host }: OpenDocuments) {
+    this.#host = host
+  }
+
+  readonly intercept = (listener: SocketListener): SocketListener => ({
+    ...listener,
+    connecting: () => {
+      this.#received.clear()
+      return listener.connecting()
+    },
+    received: (frame) => {
+      const share = frame.kind === 'share' ? tryDecode(SHARE, frame.payload) : undefined
+      if (share === undefined) return listener.received(frame)
+      if (share.sealed.length > 0) this.#received.set(shareKey(share), share)
+      else this.#received.delete(shareKey(share))
+      this.onChange()
+    },
+  })
+
+  /** Resolves to the shares, oldest first. The socket has sent all of them only if the catalogue `isSynced`. */
+  async read(isSynced: boolean): Promise<ReceivedShare[]> {
+    const { storage, suite } = this.#host
+    const received = [...this.#received.values()].sort((a, b) => a.atMs - b.atMs)
+    const bytes = await storage.get('shares')
+    const stored = bytes ? (decodeCbor(bytes) as ReceivedShare[]) : []
+    if (!isSynced) return stored
+    const keys = lazy(() => sealingKeysOf(this.#host))
+    const shares: ReceivedShare[] = []
+    for (const { document, sender: sharedBy, atMs, sealed } of received) {
+      const known = stored.find(
+        (each) => each.document === document && each.atMs === atMs && each.sharedBy === sharedBy,
+      )
+      // A share that does not decrypt is listed without a name, so that the user can dismiss it.
+      const name = known ? undefined : await open(suite, await keys(), sealed, shareContext(document))
+      shares.push(
+        known ?? { document, sharedBy, atMs, ...(name?.length && { name: new TextDecoder().decode(name) }) },
+      )
+    }
+    if (shares.length !== stored.length || shares.some((share) => !stored.includes(share)))
+      await storage.commit(new Map([['shares', encodeCbor(shares, 'shares')]]))
+    return shares
+  }
+}

@@ -1,0 +1,28 @@
+// The parts of `document.members` that need the user directory. This file is loaded on demand, so an application without logins does not
+// download it.
+
+import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import { fetchKeys, usersOf } from '../users/index.ts'
+import { readCatalogue } from './catalogue.ts'
+import type { OpenDocuments } from './open-documents.ts'
+import { deleteShare, putShare } from './shares.ts'
+import type { Sharing } from './synced-document.ts'
+
+/** How long we wait for the catalogue, which has the name of a document that was opened by its URL. */
+const NAME_WAIT_MS = 3_000
+
+export function sharingOf(documents: OpenDocuments, document: string, ownName?: string): Sharing {
+  const { host, edge } = documents
+  const users = usersOf(host.waypost)
+  return {
+    userIdOf: (id) => users.userIdOf(id),
+    find: (userId) => users.find(userId, { isFresh: true }),
+    withdraw: (id) => deleteShare(documents, document, id),
+    async share(user, addMember) {
+      const keys = await fetchKeys(host, edge, user)
+      const name = ownName ?? (await readCatalogue(documents, NAME_WAIT_MS)).items.get(document)?.name
+      await addMember({ ...keys, id: parsePeerId(user.id) })
+      if (user.id !== host.self.id) await putShare(documents, document, name ?? '', keys)
+    },
+  }
+}

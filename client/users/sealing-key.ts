@@ -1,0 +1,51 @@
+// Each enrolled identity publishes a signed sealing key in the user directory, so that others can encrypt for it while it is offline. Unlike
+// a prekey, this key is the same on all devices and never expires, so it gives no forward secrecy. Shared documents use it.
+
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import * as t from '../../protocol/core/base/codec.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { isKeyOf } from '../../protocol/core/identity/keys.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import { PUBLISHED_KEYS, type UserRecord } from '../../protocol/users/directory.ts'
+import { type EdgeAccess, type FeatureHost, hostOf } from '../core/index.ts'
+import { request } from './requests.ts'
+
+const CONTEXT = utf8('waypost/1 user sealing key')
+
+export type UserKeys = UserRecord & t.Infer<typeof PUBLISHED_KEYS>
+
+export async function sealingKeysOf({ suite, waypost }: FeatureHost) {
+  return suite.kem.keyPair(await hostOf(waypost, 'users').secret('sealing'))
+}
+
+/** Resolves to what this identity publishes, in base64url. */
+export async function publishedKeys(host: FeatureHost): Promise<string> {
+  const { key } = host.self
+  const { publicKey: sealingKey } = await sealingKeysOf(host)
+  const signature = await key.sign(CONTEXT, sealingKey)
+  return toBase64url(t.encode(PUBLISHED_KEYS, { signingKey: key.publicKey, sealingKey, signature }))
+}
+
+/** Downloads a user's keys, and checks that the user's identity has signed them. */
+export async function fetchKeys(
+  { suite }: FeatureHost,
+  edge: EdgeAccess,
+  user: UserRecord,
+): Promise<UserKeys> {
+  const answer = await request<{ keys?: string }>(edge, `v1/users?keysOf=${user.id}`)
+  if (answer.keys === undefined)
+    throw new WaypostError(
+      'user-unknown',
+      `the user '${user.userId}' has never connected to ${edge.url.origin}`,
+    )
+  const keys = t.tryDecode(PUBLISHED_KEYS, fromBase64url(answer.keys) ?? NO_BYTES)
+  const isOwn = keys !== undefined && (await isKeyOf(suite.hash, parsePeerId(user.id), keys.signingKey))
+  if (isOwn && (await suite.signatures.verify(keys.signingKey, CONTEXT, keys.sealingKey, keys.signature)))
+    return { ...user, ...keys }
+  throw new WaypostError(
+    'unverified',
+    `the keys that the edge has for '${user.userId}' are not signed by that user`,
+  )
+}
