@@ -23,7 +23,9 @@ export interface ClientOptions {
   readonly replace?: ConnectOptions['replace']
 }
 
-export interface ClientParts extends OpenIdentity, ClientOptions {
+export interface ClientParts extends Omit<OpenIdentity, 'storage'>, ClientOptions {
+  /** An ephemeral identity gets its storage with its first feature, which keeps that code out of a page's first script. */
+  storage?: OpenIdentity['storage']
   readonly suite: Suite
   readonly edges: Edges
   readonly failures: Failures

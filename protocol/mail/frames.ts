@@ -1,6 +1,6 @@
 // The frames of a mailbox socket, and the body of a put request. mailbox/README.md shows their bytes.
 
-import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES } from '../core/admission/challenge.ts'
+import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES } from '../core/admission/limits.ts'
 import * as t from '../core/base/codec.ts'
 import { fromBase64url, toBase64url } from '../core/base/encoding.ts'
 import { PRIORITIES } from '../core/base/priority-queue.ts'

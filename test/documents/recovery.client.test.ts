@@ -70,7 +70,8 @@ it('a document retries importing its code after a failed load', async () => {
 
 it('openDocument and listDocuments honour timeoutMs and signal while storage hangs', async () => {
   const waypost = await openClient(edge.url, withAccess({}))
-  vi.spyOn(clientOf(waypost).parts.storage, 'list').mockReturnValue(new Promise(() => {}))
+  hostOf(waypost, 'test') // Creates the storage.
+  vi.spyOn(clientOf(waypost).parts.storage!, 'list').mockReturnValue(new Promise(() => {}))
   const calls = [{ timeoutMs: 50 }, { signal: AbortSignal.timeout(50) }].flatMap((limits) => [
     codeOf(openDocument(waypost, 'notes', limits)),
     codeOf(listDocuments(waypost, limits)),

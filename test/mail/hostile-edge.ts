@@ -4,8 +4,12 @@
 import { createHash } from 'node:crypto'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
-import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES, SCOPE } from '../../protocol/core/admission/challenge.ts'
-import { PROOF_OF_WORK_PUZZLES } from '../../protocol/core/admission/limits.ts'
+import {
+  CHALLENGE_BYTES,
+  PROOF_OF_WORK_BYTES,
+  PROOF_OF_WORK_PUZZLES,
+  SCOPE,
+} from '../../protocol/core/admission/limits.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'

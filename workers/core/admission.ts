@@ -2,7 +2,8 @@
 //
 // A pass always travels in a header and never in a URL, because URLs end up in logs and browser histories.
 
-import { type AdmissionRefusal, makeChallenge, SCOPE } from '../../protocol/core/admission/challenge.ts'
+import { type AdmissionRefusal, makeChallenge } from '../../protocol/core/admission/challenge.ts'
+import { SCOPE } from '../../protocol/core/admission/limits.ts'
 import { audienceOf, checkPass, type Pass } from '../../protocol/core/admission/pass.ts'
 import { decidePass, type IssuedPass, PASS_REQUEST_BYTES } from '../../protocol/core/admission/pass-issuer.ts'
 import { socketOfRoom } from '../../protocol/core/admission/pass-request.ts'

@@ -1,6 +1,7 @@
 // The routes for a mailbox's socket, for the prekeys that its owner publishes, and for the rules that say who may send to it.
 
-import { makeChallenge, SCOPE } from '../../protocol/core/admission/challenge.ts'
+import { makeChallenge } from '../../protocol/core/admission/challenge.ts'
+import { SCOPE } from '../../protocol/core/admission/limits.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'

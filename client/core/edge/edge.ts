@@ -1,7 +1,10 @@
 // Represents one edge: its URL, and the pass that admits this client to it.
 
-import { PROOF_OF_WORK_BYTES } from '../../../protocol/core/admission/challenge.ts'
-import { PASS_LIFETIME_MS, PASS_RENEWAL_MS } from '../../../protocol/core/admission/limits.ts'
+import {
+  PASS_LIFETIME_MS,
+  PASS_RENEWAL_MS,
+  PROOF_OF_WORK_BYTES,
+} from '../../../protocol/core/admission/limits.ts'
 import { audienceOf } from '../../../protocol/core/admission/pass.ts'
 import {
   encodePassRequest,

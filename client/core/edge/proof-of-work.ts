@@ -1,12 +1,8 @@
 // Computes a proof of work without blocking the page. It uses a Web Worker if it can. Where none is available, as in Node or under a strict
 // content security policy, it works in slices of a few milliseconds.
 
-import {
-  type Challenge,
-  PROOF_OF_WORK_BYTES,
-  readChallenge,
-} from '../../../protocol/core/admission/challenge.ts'
-import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
+import { type Challenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
+import { PROOF_OF_WORK_BYTES, PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
 import { proofOfWorkBinding } from '../../../protocol/core/admission/proof-of-work.ts'
 import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'

@@ -16,6 +16,7 @@ import { clientOf, isForClientChannel, type WaypostClient } from '../client.ts'
 import { EdgeClock } from '../edge/edge-clock.ts'
 import type { ClientFeatures, Extensions, RouterPort } from '../extensions.ts'
 import type { Identity } from '../identity/identity.ts'
+import { memoryStorage } from '../identity/memory-storage.ts'
 import { storageBelow } from '../identity/storage.ts'
 import type { Handling, PeerLink } from '../link/peer-link.ts'
 import { BLOCKED } from '../room/blocked-peers.ts'
@@ -138,6 +139,7 @@ class FeatureRegistry implements ClientFeatures {
     this.#features.set(name, feature)
     const client = this.#client
     const { parts, links } = client
+    parts.storage ??= memoryStorage()
     const label = `waypost/${name}`
     const key = parts.identity.featureKey ?? parts.suite.random(32)
     const linkTo = (to: Endpoint | PeerId) =>
@@ -278,7 +280,10 @@ function routerPort(client: WaypostClient): RouterPort {
     endpointOf: (to, what) => client.linkTo(to, what),
     sendByLink: (to, data, options) => client.send(data, { ...options, to }),
     emitReceipt: (receipt, channel) => client.channels.emitReceipt(receipt, channel),
-    isBlocked: async (peer) => (await client.parts.storage.get(BLOCKED + peer).catch(() => {})) !== undefined,
+    isBlocked: async (peer) =>
+      client.parts.isPersistent
+        ? (await client.parts.storage?.get(BLOCKED + peer).catch(() => {})) !== undefined
+        : client.links.blocked.has(peer),
   }
 }
 

@@ -7,7 +7,7 @@
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { identityFromRoot } from '../../../protocol/core/identity/keys.ts'
+import { identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
 import type { Secrets } from '../../../protocol/core/identity/storage/identity-record.ts'
 import { type Identity, withSession } from './identity.ts'
 import type { Storage } from './storage.ts'

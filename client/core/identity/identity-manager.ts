@@ -3,10 +3,9 @@
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
-import { FEATURE_KEY_LABEL } from '../../../protocol/core/crypto/contexts.ts'
 import type { Subtle, SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
-import { identityFromRoot } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { FEATURE_KEY_LABEL, identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
 import { type BackupProblem, makeBackup, openBackup } from '../../../protocol/core/identity/storage/backup.ts'
 import {
   newSecrets,

@@ -2,8 +2,8 @@
 
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { IDENTITY_SECRET_LABEL } from '../../../protocol/core/crypto/contexts.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
+import { IDENTITY_SECRET_LABEL } from '../../../protocol/core/identity/root-key.ts'
 import {
   IDENTITY_SECRET_BYTES,
   IDENTITY_SECRET_PREFIX,

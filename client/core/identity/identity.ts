@@ -7,7 +7,6 @@ import { nativeSuite } from '../../../protocol/core/crypto/webcrypto.ts'
 import { identityFromSeed, type Identity as Peer, sessionOf } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { SESSION_BYTES } from '../../../protocol/core/wire/frame-registry.ts'
-import { memoryStorage } from './memory-storage.ts'
 import type { PassStore } from './pass-store.ts'
 import type { Storage } from './storage.ts'
 
@@ -54,11 +53,11 @@ export interface OpenIdentity {
 }
 
 /** Returns an ephemeral identity, which lasts as long as the client. */
-export async function newIdentity(suite: Suite): Promise<OpenIdentity> {
+export async function newIdentity(suite: Suite): Promise<Omit<OpenIdentity, 'storage'>> {
   const seed = suite.random(SIZES.signatureSeed)
   const peer = await identityFromSeed(suite, seed)
   seed.fill(0)
-  return { identity: await withSession(suite, peer), storage: memoryStorage(), release: async () => {} }
+  return { identity: await withSession(suite, peer), release: async () => {} }
 }
 
 export async function withSession(suite: Suite, { key, id }: Peer): Promise<Identity> {

@@ -18,11 +18,11 @@ interface BlockingClient {
 export async function block(client: BlockingClient, peer: string, isBlocked: boolean): Promise<void> {
   parsePeerId(peer) // Throws if the id is malformed.
   setBlocked(client, peer, isBlocked)
-  await client.parts.storage.commit(new Map([[BLOCKED + peer, isBlocked ? new Uint8Array() : undefined]]))
+  await client.parts.storage?.commit(new Map([[BLOCKED + peer, isBlocked ? new Uint8Array() : undefined]]))
 }
 
 export async function restoreBlocked(client: BlockingClient): Promise<void> {
-  for (const [key] of await client.parts.storage.list(BLOCKED))
+  for (const [key] of (await client.parts.storage?.list(BLOCKED)) ?? [])
     setBlocked(client, key.slice(BLOCKED.length), true)
 }
 

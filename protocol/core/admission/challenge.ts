@@ -9,7 +9,13 @@
 import { equalBytes, Reader, Writer } from '../base/bytes.ts'
 import { equalMacs, type Hash } from '../crypto/suite.ts'
 import { type EdgeKeys, type KeyRing, mac, ringOf } from './keys.ts'
-import { CHALLENGE_LIFETIME_MS, PROOF_OF_WORK_BITS_MAX, PROOF_OF_WORK_PUZZLES } from './limits.ts'
+import {
+  CHALLENGE_BYTES,
+  CHALLENGE_LIFETIME_MS,
+  PROOF_OF_WORK_BITS_MAX,
+  PROOF_OF_WORK_PUZZLES,
+  SCOPE,
+} from './limits.ts'
 
 /** Allowance for clock skew between the edge's servers. A challenge timestamped further in the future also counts as `expired`. */
 const CHALLENGE_EARLY_MS = 30_000
@@ -19,15 +25,6 @@ const CHALLENGE_EARLY_MS = 30_000
  */
 const CLIENT_CHALLENGE_MS = 60_000
 
-export const CHALLENGE_BYTES = 32
-export const PROOF_OF_WORK_BYTES = 4 * PROOF_OF_WORK_PUZZLES
-
-/** What a challenge may be used for. Do not reuse the number of a removed scope. */
-export const SCOPE = {
-  pass: 1, // the resource is the audience
-  mail: 2, // the resource is the audience and the mailbox; the proof is bound to the envelope
-  client: 3, // made by the client itself to request a pass; it has no resource and no MAC
-} as const
 type Scope = (typeof SCOPE)[keyof typeof SCOPE]
 
 /** The reasons for refusing a client. Each check in this folder returns either the verified value or one of these. */

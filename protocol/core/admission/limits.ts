@@ -37,3 +37,13 @@ export const PASS_LIFETIME_MS = 3_600_000
  * the full value. The jitter keeps clients that joined together from renewing together.
  */
 export const PASS_RENEWAL_MS = 900_000
+
+export const CHALLENGE_BYTES = 32
+export const PROOF_OF_WORK_BYTES = 4 * PROOF_OF_WORK_PUZZLES
+
+/** What a challenge may be used for. Do not reuse the number of a removed scope. */
+export const SCOPE = {
+  pass: 1, // the resource is the audience
+  mail: 2, // the resource is the audience and the mailbox; the proof is bound to the envelope
+  client: 3, // made by the client itself to request a pass; it has no resource and no MAC
+} as const

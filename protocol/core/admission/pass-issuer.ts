@@ -5,15 +5,15 @@ import { toBase64url } from '../base/encoding.ts'
 import { CONTEXTS } from '../crypto/contexts.ts'
 import { type Hash, SIZES, type Signatures } from '../crypto/suite.ts'
 import { peerIdOf } from '../identity/keys.ts'
+import { type AdmissionRefusal, checkChallenge } from './challenge.ts'
+import type { KeyRing } from './keys.ts'
 import {
-  type AdmissionRefusal,
   CHALLENGE_BYTES,
-  checkChallenge,
+  CHALLENGE_LIFETIME_MS,
+  PASS_LIFETIME_MS,
   PROOF_OF_WORK_BYTES,
   SCOPE,
-} from './challenge.ts'
-import type { KeyRing } from './keys.ts'
-import { CHALLENGE_LIFETIME_MS, PASS_LIFETIME_MS } from './limits.ts'
+} from './limits.ts'
 import { audienceOf, mintPass } from './pass.ts'
 import { NO_SOCKET } from './pass-request.ts'
 import { isValidProofOfWork, proofOfWorkBinding } from './proof-of-work.ts'

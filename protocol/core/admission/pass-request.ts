@@ -12,8 +12,8 @@
 import { concat, utf8, Writer } from '../base/bytes.ts'
 import { CONTEXTS } from '../crypto/contexts.ts'
 import type { SigningKey } from '../crypto/suite.ts'
-import { CHALLENGE_BYTES, type Challenge, SCOPE } from './challenge.ts'
-import { PROOF_OF_WORK_PUZZLES } from './limits.ts'
+import type { Challenge } from './challenge.ts'
+import { CHALLENGE_BYTES, PROOF_OF_WORK_PUZZLES, SCOPE } from './limits.ts'
 
 /** The socket binding of a request that does not open a socket. */
 export const NO_SOCKET = /* @__PURE__ */ new Uint8Array()

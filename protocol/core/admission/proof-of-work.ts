@@ -7,11 +7,12 @@
 
 import { PROOF_OF_WORK_LABEL } from '../crypto/contexts.ts'
 import type { Hash } from '../crypto/suite.ts'
-import { type Challenge, PROOF_OF_WORK_BYTES } from './challenge.ts'
+import type { Challenge } from './challenge.ts'
 import {
   PASSES_PER_SECOND_CALM,
   PROOF_OF_WORK_BITS,
   PROOF_OF_WORK_BITS_MAX,
+  PROOF_OF_WORK_BYTES,
   PROOF_OF_WORK_PUZZLES,
 } from './limits.ts'
 

@@ -11,8 +11,9 @@ export const CONTEXTS = {
   handshakeInitiator: utf8('waypost/1 handshake initiator'), // cannot be sent back to it as the other side's signature.
 } as const
 
-// Labels for HKDF and hashes. The labels for links are in protocol/core/session/handshake/key-schedule.ts. Each label is a separate
-// constant, so that a bundler can drop the unused ones.
+// Labels for HKDF and hashes. The labels for links are in protocol/core/session/handshake/key-schedule.ts, and those of persistent
+// identities are in protocol/core/identity/root-key.ts. Each label is a separate constant,
+// so that a bundler can drop the unused ones.
 
 /** The salt for HKDF-Extract, which is needed because the operator's secret may not be uniformly random. */
 export const EDGE_SECRET_LABEL = /* @__PURE__ */ utf8('waypost/1 edge secret')
@@ -27,13 +28,3 @@ export const SESSION_LABEL = /* @__PURE__ */ utf8('waypost/1 session')
 export const PROOF_OF_WORK_LABEL = /* @__PURE__ */ utf8('waypost/1 proof of work')
 /** This label is combined with the network and the room, so that each guess at a password tests only one room. */
 export const ROOM_PASSWORD_LABEL = /* @__PURE__ */ utf8('waypost/1 room password')
-/** Derives the signing key of a persistent identity from its root seed. */
-export const IDENTITY_LABEL = /* @__PURE__ */ utf8('waypost/1 identity')
-/** The salt that turns an application's secret into a root seed. */
-export const IDENTITY_SECRET_LABEL = /* @__PURE__ */ utf8('waypost/1 identity secret')
-/** Derives the key behind `FeatureHost.secret`. */
-export const FEATURE_KEY_LABEL = /* @__PURE__ */ utf8('waypost/1 feature key')
-export const IDENTITY_BACKUP_LABEL = /* @__PURE__ */ utf8('waypost/1 identity backup')
-export const PERSISTENT_IDENTITY_LABEL = /* @__PURE__ */ utf8('waypost/1 persistent identity')
-export const STORED_KEYS_LABEL = /* @__PURE__ */ utf8('waypost/1 stored keys')
-export const STORED_VALUES_LABEL = /* @__PURE__ */ utf8('waypost/1 stored values')

@@ -1,26 +1,9 @@
 // The keys of a peer's identity. The peer id is the hash of the public signing key.
 
 import { equalBytes } from '../base/bytes.ts'
-import { IDENTITY_LABEL, SESSION_LABEL } from '../crypto/contexts.ts'
+import { SESSION_LABEL } from '../crypto/contexts.ts'
 import { checkSize, type Hash, SIZES, type SigningKey, type Suite } from '../crypto/suite.ts'
 import { SESSION_BYTES } from '../wire/frame-registry.ts'
-
-/**
- * A persistent identity derives its signing key from a root seed, which is what a backup contains. Prekeys and session keys are never
- * derived from the root seed, because forward secrecy requires that they can be erased.
- */
-export const ROOT_SEED_BYTES = 32
-
-export async function identityFromRoot(
-  suite: Pick<Suite, 'hash' | 'signatures'>,
-  root: Uint8Array,
-): Promise<Identity> {
-  checkSize(root, ROOT_SEED_BYTES)
-  const seed = await suite.hash.expand(root, IDENTITY_LABEL, SIZES.signatureSeed)
-  const identity = await identityFromSeed(suite, seed)
-  seed.fill(0)
-  return identity
-}
 
 /**
  * The multicodec `mldsa-65-pub` (0x1211) as a varint. This prefix is hashed with the key, so that a key of another signature scheme never

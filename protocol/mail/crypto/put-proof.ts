@@ -8,8 +8,9 @@
 // The mailbox does not have to remember used proofs: a replayed proof comes with the same envelope, which the
 // mailbox recognises by its id.
 
-import { checkChallenge, SCOPE } from '../../core/admission/challenge.ts'
+import { checkChallenge } from '../../core/admission/challenge.ts'
 import { type KeyRing, mac } from '../../core/admission/keys.ts'
+import { SCOPE } from '../../core/admission/limits.ts'
 import { isValidProofOfWork, proofOfWorkBinding } from '../../core/admission/proof-of-work.ts'
 import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
 import { DAY_MS } from '../../core/base/units.ts'

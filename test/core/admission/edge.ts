@@ -1,13 +1,8 @@
 // Fixtures for the admission tests: an edge with a secret, a peer with a key, and helpers that compute proofs of work.
 
-import {
-  type Challenge,
-  makeChallenge,
-  readChallenge,
-  SCOPE,
-} from '../../../protocol/core/admission/challenge.ts'
+import { type Challenge, makeChallenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
 import { type EdgeKeys, edgeKeys } from '../../../protocol/core/admission/keys.ts'
-import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
+import { PROOF_OF_WORK_PUZZLES, SCOPE } from '../../../protocol/core/admission/limits.ts'
 import { audienceOf } from '../../../protocol/core/admission/pass.ts'
 import { decidePass, type PassIssuer, ReplayCache } from '../../../protocol/core/admission/pass-issuer.ts'
 import { encodePassRequest } from '../../../protocol/core/admission/pass-request.ts'

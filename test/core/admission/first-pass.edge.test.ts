@@ -2,12 +2,8 @@
 
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
-import {
-  type Challenge,
-  PROOF_OF_WORK_BYTES,
-  readChallenge,
-} from '../../../protocol/core/admission/challenge.ts'
-import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
+import { type Challenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
+import { PROOF_OF_WORK_BYTES, PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
 import { audienceOf } from '../../../protocol/core/admission/pass.ts'
 import {
   encodePassRequest,

@@ -3,12 +3,14 @@
 
 import { createHash, createHmac } from 'node:crypto'
 import { expect, it } from 'vitest'
-import { makeChallenge, readChallenge, SCOPE } from '../../../protocol/core/admission/challenge.ts'
+import { makeChallenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
 import { edgeKeys } from '../../../protocol/core/admission/keys.ts'
+import { SCOPE } from '../../../protocol/core/admission/limits.ts'
 import { audienceOf, mintPass } from '../../../protocol/core/admission/pass.ts'
 import { encodePassRequest } from '../../../protocol/core/admission/pass-request.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
-import { identityFromRoot, peerIdOf } from '../../../protocol/core/identity/keys.ts'
+import { peerIdOf } from '../../../protocol/core/identity/keys.ts'
+import { identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
 import { bidForPass } from '../../support/passes.ts'
 import { counting, hash, hex, NETWORK, NOW_MS, ORIGIN, proofOfWorkOf, signatures } from './edge.ts'
 

@@ -2,9 +2,9 @@
 
 import { env } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
-import { makeChallenge, readChallenge, SCOPE } from '../../../protocol/core/admission/challenge.ts'
+import { makeChallenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
 import { edgeKeys, parseSecret } from '../../../protocol/core/admission/keys.ts'
-import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
+import { PROOF_OF_WORK_PUZZLES, SCOPE } from '../../../protocol/core/admission/limits.ts'
 import { audienceOf, checkPass } from '../../../protocol/core/admission/pass.ts'
 import { CHALLENGE_TRIES_MAX, PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
 import { encodePassRequest, makeClientChallenge } from '../../../protocol/core/admission/pass-request.ts'

@@ -4,12 +4,10 @@ import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import {
   ADMISSION_REFUSALS,
-  CHALLENGE_BYTES,
   makeChallenge,
   readChallenge,
-  SCOPE,
 } from '../../../protocol/core/admission/challenge.ts'
-import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
+import { CHALLENGE_BYTES, PROOF_OF_WORK_PUZZLES, SCOPE } from '../../../protocol/core/admission/limits.ts'
 import { audienceOf, checkPass, PASS_LENGTH } from '../../../protocol/core/admission/pass.ts'
 import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
 import { isValidProofOfWork, leadingZeros } from '../../../protocol/core/admission/proof-of-work.ts'

@@ -6,9 +6,9 @@ import {
   checkChallenge,
   makeChallenge,
   readChallenge,
-  SCOPE,
 } from '../../../protocol/core/admission/challenge.ts'
 import { edgeKeys, parseSecret } from '../../../protocol/core/admission/keys.ts'
+import { SCOPE } from '../../../protocol/core/admission/limits.ts'
 import { audienceOf, checkPass, mintPass } from '../../../protocol/core/admission/pass.ts'
 import { CHALLENGE_TRIES_MAX } from '../../../protocol/core/admission/pass-issuer.ts'
 import { isKeyOf, peerIdOf } from '../../../protocol/core/identity/keys.ts'

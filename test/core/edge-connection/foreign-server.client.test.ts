@@ -6,8 +6,12 @@ import { createServer, type IncomingMessage, type RequestListener, type Server }
 import type { Duplex } from 'node:stream'
 import { afterEach, describe, expect, it } from 'vitest'
 import type { JoinOptions } from '../../../client/index.ts'
-import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES, SCOPE } from '../../../protocol/core/admission/challenge.ts'
-import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
+import {
+  CHALLENGE_BYTES,
+  PROOF_OF_WORK_BYTES,
+  PROOF_OF_WORK_PUZZLES,
+  SCOPE,
+} from '../../../protocol/core/admission/limits.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'

@@ -5,11 +5,10 @@
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
-import { IDENTITY_LABEL } from '../../../protocol/core/crypto/contexts.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { chooseSuite } from '../../../protocol/core/crypto/suite-selector.ts'
-import { identityFromRoot } from '../../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { IDENTITY_LABEL, identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
 import { makeBackup } from '../../../protocol/core/identity/storage/backup.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { TestBrowser } from '../../support/browser.ts'

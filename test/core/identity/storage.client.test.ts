@@ -6,13 +6,14 @@ import { DatabaseSync } from 'node:sqlite'
 import { describe, expect, it } from 'vitest'
 import { newIdentity, openSuite } from '../../../client/core/identity/identity.ts'
 import { openPersistentIdentity } from '../../../client/core/identity/identity-manager.ts'
+import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import { storageBelow } from '../../../client/core/identity/storage.ts'
 import { codeOf } from '../../support/clients.ts'
 import { create, directory, here } from './identity-directory.ts'
 import { bytesOf, changesOf, KEPT_CHECKS, STORAGE_CHECKS, type StorageHost } from './storage-suite.ts'
 
 describe('storage in memory', () => {
-  const host = { open: async () => newIdentity(await openSuite()) }
+  const host = { open: async () => ({ ...(await newIdentity(await openSuite())), storage: memoryStorage() }) }
 
   it.each(Object.entries(STORAGE_CHECKS))('%s', (_, check) => check(host))
 })
@@ -87,7 +88,7 @@ describe('storage in SQLite', () => {
 })
 
 it('storageBelow() shows only the keys under its prefix, with the prefix removed', async () => {
-  const { storage } = await newIdentity(await openSuite())
+  const storage = memoryStorage()
   const part = storageBelow(storage, 'dht/default/')
   await part.commit(changesOf({ 'log/1': bytesOf(1, 1), 'log/2': bytesOf(2, 1), 'log/3': bytesOf(3, 1) }))
   await storage.commit(changesOf({ 'dht/other/log/1': bytesOf(4, 1) }))

@@ -2,9 +2,13 @@
 // one envelope in one mailbox.
 
 import { describe, expect, it } from 'vitest'
-import { type ChallengeFor, makeChallenge, SCOPE } from '../../../protocol/core/admission/challenge.ts'
+import { type ChallengeFor, makeChallenge } from '../../../protocol/core/admission/challenge.ts'
 import { edgeKeys } from '../../../protocol/core/admission/keys.ts'
-import { CHALLENGE_LIFETIME_MS, PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
+import {
+  CHALLENGE_LIFETIME_MS,
+  PROOF_OF_WORK_PUZZLES,
+  SCOPE,
+} from '../../../protocol/core/admission/limits.ts'
 import { proofOfWorkBinding } from '../../../protocol/core/admission/proof-of-work.ts'
 import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'

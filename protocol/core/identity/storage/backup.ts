@@ -7,9 +7,8 @@
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../base/encoding.ts'
-import { IDENTITY_BACKUP_LABEL } from '../../crypto/contexts.ts'
 import { checkSize, type Hash } from '../../crypto/suite.ts'
-import { ROOT_SEED_BYTES } from '../keys.ts'
+import { IDENTITY_BACKUP_LABEL, ROOT_SEED_BYTES } from '../root-key.ts'
 import { LOCKED_OVERHEAD_BYTES, lockBox, type StorageCrypto, unlockBox } from './passphrase-encryption.ts'
 
 const PREFIX = 'waypost-backup-'

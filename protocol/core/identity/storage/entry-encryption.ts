@@ -13,8 +13,8 @@ import { BoundedMap } from '../../base/bounded-map.ts'
 import { concat, utf8 } from '../../base/bytes.ts'
 import * as t from '../../base/codec.ts'
 import { toBase64url } from '../../base/encoding.ts'
-import { STORED_KEYS_LABEL, STORED_VALUES_LABEL } from '../../crypto/contexts.ts'
 import { SIZES } from '../../crypto/suite.ts'
+import { STORED_KEYS_LABEL, STORED_VALUES_LABEL } from '../root-key.ts'
 import type { StorageCrypto } from './passphrase-encryption.ts'
 
 export interface EntryEncryption {

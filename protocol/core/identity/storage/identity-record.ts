@@ -9,10 +9,9 @@
 // Once an identity is forgotten, its stored entries are unreadable even to someone who has a backup.
 
 import { concat, utf8 } from '../../base/bytes.ts'
-import { PERSISTENT_IDENTITY_LABEL } from '../../crypto/contexts.ts'
 import type { SubtleKey } from '../../crypto/subtle-crypto.ts'
 import { SIZES } from '../../crypto/suite.ts'
-import { ROOT_SEED_BYTES } from '../keys.ts'
+import { PERSISTENT_IDENTITY_LABEL, ROOT_SEED_BYTES } from '../root-key.ts'
 import { LOCKED_OVERHEAD_BYTES, lockBox, type StorageCrypto, unlockBox } from './passphrase-encryption.ts'
 
 export interface Secrets {
