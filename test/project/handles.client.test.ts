@@ -103,11 +103,12 @@ describe.each(Object.entries(KINDS))('a handle on a %s', (_, { open, use, confli
     await use(await open(waypost, name, conflicting))
   })
 
-  it.runIf(conflicting)('rejects conflicting options, and leaves the open handles working', async () => {
-    const { waypost, name, first } = await openTwo()
-    await expect(open(waypost, name, conflicting)).rejects.toThrow(Object.keys(conflicting ?? {})[0])
-    await use(first)
-  })
+  if (conflicting)
+    it('rejects conflicting options, and leaves the open handles working', async () => {
+      const { waypost, name, first } = await openTwo()
+      await expect(open(waypost, name, conflicting)).rejects.toThrow(Object.keys(conflicting)[0])
+      await use(first)
+    })
 
   it('can be aborted while it opens, without affecting another caller', async () => {
     const [waypost, name, abort] = [await openClient(edge.url), newRoom(), new AbortController()]
@@ -253,4 +254,35 @@ describe('handles on a document', () => {
     const again = await openDocument(waypost, await ada.members.invite('write'))
     await expect.poll(() => [again.state, again.role]).toEqual(['connected', 'write'])
   })
+})
+
+it('all handles with a connection report an outage and the recovery, and peers report their path', {
+  tags: ['slow'],
+}, async () => {
+  const { name, clients, rooms } = await openRoom(edge.url, [{}, {}])
+  const [waypost, room] = [clients[0] as Waypost, rooms[0] as Room]
+  const { topic, document, agreement, compute } = KINDS
+  const handles = await Promise.all(
+    [KINDS.room, topic, document, agreement, compute].map(({ open }) => open(waypost, name)),
+  )
+  const areAll = (state: string) =>
+    expect.poll(() => handles.map((each) => each.state)).toEqual(handles.map(() => state))
+  await areAll('connected')
+  const listeners = handles.map((handle) => {
+    const listener = vi.fn()
+    handle.on('state', listener)
+    return listener
+  })
+  const [before] = room.peers
+  const updated = vi.fn()
+  room.on('update', updated)
+  await edge.kill()
+  await areAll('reconnecting')
+  await expect.poll(() => updated.mock.lastCall?.[0]).toMatchObject({ via: undefined })
+  expect(before?.via).toBe('relay')
+  await edge.up()
+  await areAll('connected')
+  await expect.poll(() => updated.mock.lastCall?.[0]).toMatchObject({ via: 'relay' })
+  for (const { mock } of listeners)
+    expect(mock.calls.map(([state]) => state)).toEqual(['reconnecting', 'connected'])
 })
