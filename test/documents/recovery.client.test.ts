@@ -40,8 +40,10 @@ it('a document reports a refusal from token() once, and only retries when it is 
     code: 'closed',
     cause: document.error,
   })
-  expect(await codeOf(hostOf(waypost, 'test').edge.fetch('v1/turn', { withPass: true }))).toBe('not-allowed')
   expect(endpoint.requests).toBe(1)
+  // A document has a token of its own, so the client's other requests ask once more.
+  const turn = () => codeOf(hostOf(waypost, 'test').edge.fetch('v1/turn', { withPass: true }))
+  expect([await turn(), await turn(), endpoint.requests]).toEqual(['not-allowed', 'not-allowed', 2])
   await document.close()
   endpoint.status = 200
   await synced(await openDocument(waypost, 'notes'))

@@ -45,7 +45,7 @@ export class Streams {
     this.#owner = owner
     const { isPersistent, storage, failures } = owner.parts
     const onFailure = failures.reporter('storing an incomplete file')
-    this.#downloads = new Downloads(isPersistent ? { storage, onFailure } : undefined)
+    this.#downloads = new Downloads(isPersistent && storage ? { storage, onFailure } : undefined)
   }
 
   openForChannel({ connectionId }: Endpoint): PeerStream {

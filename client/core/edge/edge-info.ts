@@ -17,6 +17,7 @@ import { REGION_LENGTH_MAX } from '../../../protocol/core/edge/regions.ts'
 import { DISCOVERED_EDGES_MAX, EDGE_URL_LENGTH_MAX } from '../../../protocol/core/failover/limits.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Failures } from '../base/failures.ts'
+import { memoryStorage } from '../identity/memory-storage.ts'
 import type { Storage } from '../identity/storage.ts'
 
 /** The part of `Edge` that is needed to send it a request. */
@@ -25,7 +26,7 @@ export interface EdgeAddress {
   readonly client: {
     readonly network: string
     readonly identity: { readonly connectionId: string }
-    readonly storage: Storage
+    storage?: Storage
     readonly failures: Failures
     readonly closed?: AbortSignal
   }
@@ -72,7 +73,7 @@ export async function requestEdgeInfo(
   signal = AbortSignal.timeout(ANSWER_TIMEOUT_MS),
 ): Promise<EdgeInfo> {
   const { url } = edge
-  const { network, identity, storage, failures } = edge.client
+  const { network, identity, failures } = edge.client
   const address = edge.address('v1/bootstrap')
   // The response includes a ticket for reporting direct connection attempts, which is valid only for this endpoint.
   address.searchParams.set('tab', identity.connectionId)
@@ -94,8 +95,9 @@ export async function requestEdgeInfo(
       hint: 'Try again later.',
     })
   const info = parseInfo(parseJson(text), response, url)
+  edge.client.storage ??= memoryStorage()
   if (info.others.length > 0)
-    await storage
+    await edge.client.storage
       .commit(new Map([[othersKey(url, network), utf8(JSON.stringify(info.others))]]))
       .catch(failures.reporter('storing the list of edges'))
   return info
@@ -107,7 +109,7 @@ export async function readOtherEdges(
   { network, storage, failures }: EdgeAddress['client'],
 ): Promise<readonly string[]> {
   const bytes = await storage
-    .get(othersKey(url, network))
+    ?.get(othersKey(url, network))
     .catch(failures.reporter('reading the list of edges'))
   return othersIn(parseJson(new TextDecoder().decode(bytes)), url)
 }

@@ -33,7 +33,7 @@ export interface EdgeClient {
   readonly notDirect?: DeclineReason | undefined
   readonly identity: Identity
   readonly suite: Suite
-  readonly storage: Storage
+  storage?: Storage
   readonly failures: Failures
   readonly tokens?: Tokens | undefined
   /** Set in Node, where closing a WebSocket on a dead connection needs a workaround. */
