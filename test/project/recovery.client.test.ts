@@ -67,7 +67,8 @@ it('rejects topic, agreement and mail calls when the token endpoint refuses, and
   expect(errors).toMatchObject(
     Array(3).fill({ code: 'not-allowed', message: expect.stringContaining('403') }),
   )
-  expect(endpoint.requests).toBe(2) // One token is requested for the topic, and one that names no room.
+  // One token is requested to enrol the device in connect(), one for the topic, and one that names no room.
+  expect(endpoint.requests).toBe(3)
 })
 
 it('stops requesting tokens in the background when the edge rejects them, and resumes after the next successful join', {

@@ -1,4 +1,4 @@
-// Tests listing and removing devices with real clients, including a removed device that ignores its removal.
+// Tests listing and removing devices with real clients, and what a removed device can still do with its key and its token.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { Waypost, WaypostError } from '../../client/index.ts'
@@ -8,7 +8,7 @@ import { usersOf } from '../../client/users/index.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { codeOf, newRoom, openClient } from '../support/clients.ts'
+import { codeOf, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { passFor } from '../support/passes.ts'
 import { reportOf } from '../support/report.ts'
@@ -17,7 +17,7 @@ import { deviceDirectory, newUser, openUser } from '../support/users.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {
-  edge = await LocalEdge.start({ vars: { ...CLOSED, ACCESS_LEASE_MS: 1_000 } })
+  edge = await LocalEdge.start({ vars: CLOSED })
 })
 afterAll(() => edge.stop())
 
@@ -131,24 +131,6 @@ it('resolves when a device removes itself, and closes its client', async () => {
   const closed = closing(ada)
   await removeDevice(ada, await deviceOf(ada))
   expect((await closed)?.code).toBe('device-removed')
-})
-
-it('closes the rooms of a removed device that ignores its removal, while the other device stays', {
-  tags: ['slow'],
-}, async () => {
-  const adaId = newUser('ada')
-  const [phone, laptop] = [await openUser(edge.url, adaId, 1), await openUser(edge.url, adaId, 2)]
-  // This client has the phone's last token but no mailbox, so only the edge can stop it.
-  const stolen = await createToken(TOKEN_SECRET, { userId: adaId })
-  const name = newRoom()
-  const hostile = await (await openClient(edge.url, { token: () => stolen })).join(name)
-  const honest = await laptop.join(name)
-  const states: string[] = []
-  honest.on('state', (state) => states.push(state))
-  await removeDevice(laptop, await deviceOf(phone))
-  await expect.poll(() => [hostile.state, hostile.error?.code]).toEqual(['closed', 'not-allowed'])
-  await expect.poll(() => honest.peers).toEqual([])
-  expect(states).toEqual([])
 })
 
 it('enrols at every edge, and repeats a replacement at an edge that has missed it', {

@@ -135,3 +135,21 @@ it('has no users on an open edge', { tags: ['slow'] }, async () => {
     await open.stop()
   }
 })
+
+it('enrols in the background, and closes a conflicting device, if an `authorize` hook knows the user without a token', {
+  tags: ['slow'],
+}, async () => {
+  const hooked = await LocalEdge.start({ entry: 'test/core/access/hook-worker.edge.ts' })
+  try {
+    const userId = newUser('ada')
+    await fetch(`${hooked.url}/users/anonymous`, { method: 'PUT', body: JSON.stringify({ userId }) })
+    const on = (device: number) =>
+      openClient(`${hooked.url}/edge`, { identity: userId, directory: deviceDirectory(device) })
+    const ada = await on(1)
+    await expect.poll(() => ada.userId).toBe(userId)
+    expect((await findUser(ada, userId)).id).toBe(ada.id)
+    expect((await closing(await on(2)))?.code).toBe('identity-conflict')
+  } finally {
+    await hooked.stop()
+  }
+})

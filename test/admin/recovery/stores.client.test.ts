@@ -16,6 +16,8 @@ import { hasMailbox, openMailPeer } from '../../mail/clients.ts'
 import { ADMIN_TOKEN } from '../../support/cli.ts'
 import { openClient } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
+import { CLOSED } from '../../support/tokens.ts'
+import { newUser, openUser } from '../../support/users.ts'
 
 it('the backup catalog lists an object of every backed-up store after its first write, but not after a read', async () => {
   const edge = await LocalEdge.start({ vars: { ADMIN_TOKEN, AGREEMENT_ROOMS: 'hall' } })
@@ -23,8 +25,8 @@ it('the backup catalog lists an object of every backed-up store after its first 
   const directory = mkdtempSync(join(tmpdir(), 'waypost-stores-'))
   onTestFinished(() => rmSync(directory, { recursive: true }))
   const headers = { Authorization: `Bearer ${ADMIN_TOKEN}`, 'Content-Type': 'application/json' }
-  const listed = async () => {
-    const answer = await fetch(`${edge.url}/v1/backup/objects`, { headers })
+  const listed = async ({ url } = edge) => {
+    const answer = await fetch(`${url}/v1/backup/objects`, { headers })
     const { objects } = (await answer.json()) as { objects: StoredObject[] }
     return [...new Set(objects.map(storeOf))].sort()
   }
@@ -49,5 +51,11 @@ it('the backup catalog lists an object of every backed-up store after its first 
   await openAgreement(room, { members: [ada.id] })
   const body = JSON.stringify({ id: peerIdText(new Uint8Array(32)), reason: 'admin' })
   await fetch(`${edge.url}/network/blacklist`, { method: 'POST', headers, body })
-  await expect.poll(listed).toEqual(BACKED_UP.toSorted())
+  await expect.poll(() => listed()).toEqual(BACKED_UP.filter((store) => store !== 'users').toSorted())
+
+  // Only a closed edge has users.
+  const closed = await LocalEdge.start({ vars: { ADMIN_TOKEN, ...CLOSED } })
+  onTestFinished(() => closed.stop())
+  await openUser(closed.url, newUser())
+  await expect.poll(() => listed(closed)).toContain('users')
 })
