@@ -548,7 +548,7 @@ export interface MailReceipt {
   /** The id from the `Receipt` that `send()` returned. */
   readonly id: string
   readonly to: PeerId
-  /** The recipient's user, on an edge with logins. */
+  /** The recipient's user, on an edge with logins. It can be missing if the message was sent to a peer id and the edge is unreachable. */
   readonly userId?: string | undefined
   /** `delivered` means that the peer's device has the message, and `read` means that a listener has handled it. */
   readonly state: 'delivered' | 'read' | 'failed'

@@ -313,7 +313,7 @@ class ChannelRouter implements MessageRouter {
     // The application learns the message's id from `send()`, so let the code that awaits that call run first.
     progress.ready ??= Promise.allSettled([progress.call])
       .then(() => sleep(0))
-      .then(() => progress.userId ?? this.#mail?.users.userOf(to as PeerId))
+      .then(() => progress.userId ?? this.#mail?.users.recipientOf(to as PeerId))
     const userId = await progress.ready
     const before = progress.state
     if (RECEIPT_ORDER.indexOf(state) <= RECEIPT_ORDER.indexOf(before)) return

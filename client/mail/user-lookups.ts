@@ -2,7 +2,7 @@
 // for a lookup continue in their original order, and never wait for the lookup of somebody else.
 
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
-import { sleep } from '../../protocol/core/base/promises.ts'
+import { sleep, withDeadline } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { FeatureHost } from '../core/index.ts'
 import type { Users } from '../users/index.ts'
@@ -14,6 +14,8 @@ import type { Users } from '../users/index.ts'
 const LOOKUP_ATTEMPTS_MAX = 12
 const RETRY_MS = 500
 const RETRY_MAX_MS = 5_000
+/** This is longer than the time after which a lookup falls back to the stored record. */
+const RECEIPT_WAIT_MS = 3_000
 
 export class UserLookups {
   readonly #host: FeatureHost
@@ -37,7 +39,13 @@ export class UserLookups {
     return shared(this.#peers, userId, async () => (await this.#users.find(userId, { isFresh })).id as PeerId)
   }
 
-  /** Resolves to the user that the directory lists for the peer. Never rejects, and stays pending while the edge is unreachable. */
+  /** Like `userOf`, but makes only one short attempt, because a receipt must be reported even while we are offline. */
+  recipientOf(peer: PeerId): Promise<string | undefined> {
+    const lookup = this.#users.userIdOf(peer).catch(this.#host.reportFailure("looking up a peer's user"))
+    return withDeadline(lookup, RECEIPT_WAIT_MS, () => undefined)
+  }
+
+  /** Resolves to the user that the directory lists for the peer. Never rejects, and stays pending while the edge is unreachable or refuses us. */
   userOf(peer: PeerId): Promise<string | undefined> {
     const { signal, reportFailure } = this.#host
     return shared(this.#userIds, peer, async () => {
