@@ -49,6 +49,12 @@ const TO_BOB = { to: 'bob' }
 const UNICAST = succeeds(1, 'ada:1', 'unicast', TO_BOB)
 const BROADCAST = succeeds(1, 'ada:1', 'broadcast', { members: ['bob'] })
 const MAIL = succeeds(1, 'ada:1', 'mail', TO_BOB, { via: 'mailbox' })
+const TO_USER = [
+  ...succeeds(1, 'ada:1', 'mail', { ...TO_BOB, isToUser: true }, { id: 'id', via: 'mailbox' }),
+  receives(2, 'bob', 'ada:1', 'mail'),
+]
+const receipts = (...states: string[]) =>
+  states.map((state): Step => [3, { type: 'receipt', client: 'ada', id: 'id', state }])
 const TOPIC = [...succeeds(0, 'bob:1', 'open-topic'), ...succeeds(1, 'ada:1', 'topic')]
 
 function brokenRules(steps: readonly Step[]): string[] {
@@ -68,6 +74,14 @@ function brokenRules(steps: readonly Step[]): string[] {
 it.each<[string, string, Step[]]>([
   ['lost-message', 'an acknowledged message that never arrives', UNICAST],
   ['lost-message', 'a loss long before the receiver crashes', [...UNICAST, ended(60, 'bob', 'killed')]],
+  [
+    'lost-copy',
+    'a copy that misses a device',
+    [started('phone', 'ada'), ...TO_USER, ...receipts('delivered', 'read')],
+  ],
+  ['lost-receipt', 'mail that is never reported as read', [...TO_USER, ...receipts('delivered')]],
+  ['receipt-order', 'a repeated receipt', receipts('delivered', 'delivered')],
+  ['receipt-order', '`read` without `delivered`', receipts('read')],
   [
     'lost-mail',
     'mail that misses a device',
