@@ -149,7 +149,8 @@ it('members see each other’s user id and claims', async () => {
   expect((await bob.join(first.name)).peers).toMatchObject([user])
   await expect.poll(() => first.peers).toMatchObject([{ userId: 'bob' }])
   bob.channel('who').on('message', (_, { from }) => from)
-  expect(await zoe.channel('who').request('', { to: bob.id })).toEqual({ id: zoe.id, ...user })
+  // Claims belong to a room, so the client's own channels have none on any path.
+  expect(await zoe.channel('who').request('', { to: bob.id })).toEqual({ id: zoe.id, userId: 'zoë' })
 })
 
 it('a spectator receives messages, but cannot send or publish presence, even with a modified client', async () => {
