@@ -116,6 +116,8 @@ export class LogSync {
   #appendAtMs = 0
   /** True while this client authenticates with its invitation instead of its own key. */
   #isGuest = false
+  /** How often the edge has denied this connection. After each denial we try the key of a former identity, and finally our own again. */
+  #denials = 0
   #readProblem: DocumentProblem | undefined
   #writeProblem: DocumentProblem | undefined
   #isDisputed = false
@@ -154,13 +156,15 @@ export class LogSync {
   /** The `read` frame that requests everything this device is missing. */
   get readFrame(): Uint8Array {
     const { membership, device } = this.#options
-    const { accessKey } = (this.#isGuest && membership.invitation) || membership.self
+    const { accessKey } =
+      (this.#isGuest && membership.invitation) || (membership.former[this.#denials - 1] ?? membership.self)
     return readFrame({ ...device.position, accessKey, version: membership.roster.version, base: device.base })
   }
 
   connect(): void {
     this.#socket = this.#options.connect({
       connecting: () => {
+        this.#denials = 0
         this.#connection = new LogConnection((frame) => this.#socket?.send(frame))
         return this.readFrame
       },
@@ -264,6 +268,8 @@ export class LogSync {
     if (!equalBytes(roster.hashAt(page.version), page.rosterHash)) throw this.#rosterFailure('unverified')
     membership.confirm(page.version)
     if (this.#isGuest) return this.#join(connection, page)
+    const takeOver = await membership.takeOver()
+    if (takeOver !== undefined) return this.#takeOver(connection, page, takeOver)
     if (membership.keys === undefined) throw new SyncFailure('removed')
     if (this.#content.hasVoidRows) {
       device.dropHarmful()
@@ -297,12 +303,22 @@ export class LogSync {
     connection.send(this.readFrame)
   }
 
+  /** Always ends the connection, because the edge has admitted it for the former identity. */
+  async #takeOver(connection: LogConnection, page: LogPage, entry: LogEntry): Promise<never> {
+    await this.#uploadRoster(connection, page.version)
+    const result = await connection.append(entry)
+    if (result === 'quota' || result === 'over-quota') throw new SyncFailure(result)
+    throw new SyncFailure(result === 'not-allowed' ? 'refused' : undefined)
+  }
+
   async #denied(connection: LogConnection, { number: version, payload }: DocumentFrame): Promise<void> {
     const { membership } = this.#options
     this.#isCurrent = false
     if (version < membership.roster.version) await this.#uploadRoster(connection, version)
-    else if (membership.invitation === undefined) throw new SyncFailure(payload[0] ? 'removed' : 'refused')
-    else {
+    else if (membership.invitation === undefined) {
+      const { length } = membership.former
+      if (length === 0 || this.#denials++ > length) throw new SyncFailure(payload[0] ? 'removed' : 'refused')
+    } else {
       // Another tab may have used the invitation already, so we alternate between the invitation's key and this client's own key.
       if (this.#isGuest) membership.invitation = undefined
       this.#isGuest = !this.#isGuest

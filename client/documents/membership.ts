@@ -41,6 +41,8 @@ export interface DocumentAccess {
    */
   readonly creation?: { readonly salt: Uint8Array; readonly role: DocumentRole }
   readonly invitation?: MemberKeys
+  /** The keys of identities that this one has replaced. If one of them is still a member, this client takes its place. */
+  readonly former?: readonly MemberKeys[]
 }
 
 export type PublishedIdentity = Omit<MemberRecord, 'accessHash'>
@@ -49,6 +51,7 @@ export class Membership {
   readonly roster = new DocumentRoster()
   readonly signatures: EntrySignatures
   readonly self: MemberKeys
+  readonly former: readonly MemberKeys[]
   /** The invitation that this client can join with. Cleared once the edge has refused it. */
   invitation: MemberKeys | undefined
   /** The keys of each epoch, indexed by epoch number. */
@@ -63,9 +66,10 @@ export class Membership {
   /** The hash of the last edit that this tab signed. */
   #lastEdit = ZERO_HASH
 
-  constructor(suite: Suite, { id, self, invitation }: DocumentAccess, device: DeviceLog) {
+  constructor(suite: Suite, { id, self, invitation, former = [] }: DocumentAccess, device: DeviceLog) {
     this.signatures = new EntrySignatures(suite, id, this.roster)
     this.self = self
+    this.former = former
     this.invitation = invitation
     this.#suite = suite
     this.#device = device
@@ -209,6 +213,24 @@ export class Membership {
     return this.sign('join', concat([encodeMemberRecord(record), envelope, proof]), { signer: invitation })
   }
 
+  /** Moves the membership of a former identity to this one. If both are members, the one with the lower role leaves first. */
+  async takeOver(): Promise<LogEntry | undefined> {
+    const { roster, slot, self } = this
+    const signer = this.former.find(({ id }) => roster.find(id))
+    const old = signer && roster.find(signer.id)
+    if (signer === undefined || old === undefined) return undefined
+    if (slot !== undefined)
+      return this.sign('leave', NO_BYTES, {
+        signer: ROLES.indexOf(slot.role) < ROLES.indexOf(old.role) ? self : signer,
+      })
+    const record = await memberRecord(this.#suite, self)
+    const keys = (await openEpochs(this.#suite, roster, old, signer))[roster.epoch]
+    if (keys === undefined) return undefined
+    const envelope = await keys.envelopeFor({ ...record, role: old.role })
+    const proof = await this.signatures.signJoin(self.key, record, 'replace')
+    return this.sign('replace', concat([encodeMemberRecord(record), envelope, proof]), { signer })
+  }
+
   async leave(): Promise<LogEntry | undefined> {
     const { slot, roster } = this
     if (slot === undefined) return undefined
@@ -222,11 +244,11 @@ export class Membership {
 
   /**
    * Removes a member or an invitation and rotates the keys. Without an id, it removes no member, and rotates the keys only if a member
-   * has left or been demoted, and this client is an admin.
+   * has left, been demoted or replaced its key, and this client is an admin.
    */
   async remove(id: Uint8Array | undefined, nowMs: number): Promise<LogEntry | undefined> {
     const { roster } = this
-    const target = id && roster.find(id)
+    const target = id && roster.follow(id)
     if (id ? target === undefined : !roster.needsNewKeys || this.slot?.role !== 'admin') return undefined
     const old = this.#adminKeys()
     const { active } = roster

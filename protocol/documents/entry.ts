@@ -6,7 +6,18 @@ import { SIZES } from '../core/crypto/suite.ts'
 
 const FORMAT = 1
 /** Kinds and roles are encoded as their index in these lists. */
-const KINDS = ['edit', 'largeEdit', 'vote', 'create', 'invite', 'join', 'remove', 'leave', 'add'] as const
+const KINDS = [
+  'edit',
+  'largeEdit',
+  'vote',
+  'create',
+  'invite',
+  'join',
+  'remove',
+  'leave',
+  'add',
+  'replace',
+] as const
 export const ROLES = ['read', 'write', 'admin'] as const
 /** The digest of an empty log. It is also the `previous` field of an entry that has no predecessor. */
 export const ZERO_HASH: Uint8Array = new Uint8Array(SIZES.hash)

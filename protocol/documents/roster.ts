@@ -26,6 +26,12 @@ import { DOCUMENT_MEMBERS_MAX } from './limits.ts'
  */
 const INVITATIONS_MAX = 10_000
 
+/**
+ * How often a member who is not an admin may replace its key. Each replacement adds an entry and causes a rotation, so without a limit a
+ * reader could fill the roster. Beyond it, the edge refuses the entry, and an admin has to add the member's new identity.
+ */
+export const REPLACEMENTS_MAX = 8
+
 /** Size of a key envelope, which holds an epoch's read key and write key encrypted for one member. */
 export const KEY_ENVELOPE_BYTES = SIZES.kemCiphertext + 2 * SIZES.aeadKey + SIZES.tag
 const PREVIOUS_KEY_BYTES = SIZES.nonce + SIZES.aeadKey + SIZES.tag
@@ -47,6 +53,8 @@ export interface RosterSlot extends MemberRecord {
   readonly isAdded?: boolean
   /** True if this slot replaced one with a higher role. */
   readonly isDemoted?: boolean
+  /** Set if a member moved here from another slot by replacing its key. `count` includes its earlier replacements. */
+  readonly replaces?: { readonly slot: number; readonly count: number }
   /**
    * The latest keys encrypted for this slot. The creator has none at first, because it derives the initial
    * keys.
@@ -64,7 +72,7 @@ interface Epoch {
 export interface RosterChange {
   readonly added?: Omit<RosterSlot, 'number' | 'since' | 'until'>
   readonly ended?: readonly RosterSlot[]
-  /** For `create`, the salt of the document's id. For `join`, the new member's signature. */
+  /** For `create`, the salt of the document's id. For `join` and `replace`, the new member's signature. */
   readonly proof?: Uint8Array
   readonly rotation?: {
     readonly previousKey: Uint8Array
@@ -97,11 +105,11 @@ export class DocumentRoster {
     return this.active.filter(({ invitation }) => invitation === undefined)
   }
 
-  /** True if a member has left or been demoted since the keys were last rotated, and so knows keys that it must no longer have. */
+  /** True if a member has left, been demoted or replaced its key since the keys were last rotated, and so knows keys that it must no longer have. */
   get needsNewKeys(): boolean {
     const since = this.epochs.at(-1)?.since ?? 0
-    const hasDemotion = this.slots.some((slot) => slot.isDemoted && slot.since > since)
-    return hasDemotion || this.entries.slice(since).some(({ kind }) => kind === 'leave')
+    const isExposed = this.slots.some((slot) => (slot.isDemoted || slot.replaces) && slot.since > since)
+    return isExposed || this.entries.slice(since).some(({ kind }) => kind === 'leave')
   }
 
   hashAt(version: number): Uint8Array {
@@ -115,6 +123,13 @@ export class DocumentRoster {
   /** Returns the active member or unused invitation with this id. */
   find(id: Uint8Array): RosterSlot | undefined {
     return this.active.find((slot) => equalBytes(slot.id, id))
+  }
+
+  /** Like `find`, but follows a member who has replaced its key, so that it cannot evade its removal that way. */
+  follow(id: Uint8Array): RosterSlot | undefined {
+    const last = this.slots.findLast((slot) => equalBytes(slot.id, id))
+    const next = last && this.slots.find(({ replaces }) => replaces?.slot === last.number)
+    return next ? this.follow(next.id) : this.find(id)
   }
 
   /** Returns the signer's slot, or undefined if the slot was not active at the entry's version. */
@@ -199,9 +214,10 @@ export class DocumentRoster {
     const signer = this.signerOf(entry)
     if (signer === undefined) return undefined
     if (signer.invitation !== undefined) return kind === 'join' ? this.#join(signer, from) : undefined
-    // Nobody can leave a password-protected document, because all its users share a single slot.
-    if (kind === 'leave')
-      return signer.number > 0 || signer.role === 'admin' ? { ended: [signer] } : undefined
+    // The roster of a password-protected document never changes, because all its users share a single slot.
+    if (signer.number === 0 && signer.role !== 'admin') return undefined
+    if (kind === 'leave') return { ended: [signer] }
+    if (kind === 'replace') return this.#replace(signer, from)
     if (signer.role !== 'admin') return undefined
     if (kind === 'invite') return this.#invite(signer, from)
     if (kind === 'add') return this.#add(signer, from)
@@ -236,6 +252,25 @@ export class DocumentRoster {
     const before = this.find(added.id)
     if (before && ROLES.indexOf(before.role) >= ROLES.indexOf(role)) return undefined
     return { added, ended: before ? [invitation, before] : [invitation], proof: from.bytes(SIZES.signature) }
+  }
+
+  /**
+   * Moves the signer's membership to a new key. The entry does not rotate the keys, because whoever does that learns the write key and
+   * could give the others useless envelopes. As after `leave`, the rotation is left to an admin.
+   */
+  #replace(signer: RosterSlot, from: Reader): RosterChange | undefined {
+    const { number, role, replaces } = signer
+    const count = (replaces?.count ?? 0) + 1
+    const added = {
+      role,
+      ...readMemberRecord(from),
+      envelope: this.#envelope(from),
+      replaces: { slot: number, count },
+    }
+    const isTooOften =
+      (role !== 'admin' && count > REPLACEMENTS_MAX) || this.slots.length >= 2 * INVITATIONS_MAX
+    if (isTooOften || this.find(added.id)) return undefined
+    return { added, ended: [signer], proof: from.bytes(SIZES.signature) }
   }
 
   #remove(signer: RosterSlot, from: Reader): RosterChange | undefined {

@@ -8,6 +8,7 @@ import type { Hash, SigningKey } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'
 import {
   type EntryFields,
+  type EntryKind,
   encodeMemberRecord,
   entryContent,
   type LogEntry,
@@ -18,7 +19,7 @@ import {
 import type { DocumentRoster, RosterChange } from '../roster.ts'
 
 const ENTRY_CONTEXT = utf8('waypost/1 document entry')
-const JOIN_CONTEXT = utf8('waypost/1 document join')
+const proofContext = (kind: EntryKind) => utf8(`waypost/1 document ${kind}`)
 
 export function documentId(hash: Hash, creator: Uint8Array, salt: Uint8Array): Promise<Uint8Array> {
   return hash.sha256(utf8('waypost/1 document id'), creator, salt)
@@ -60,8 +61,8 @@ export class EntrySignatures {
    * A new member signs its own record, so that the holder of an invitation cannot join under another peer's
    * id.
    */
-  signJoin(key: SigningKey, record: MemberRecord): Promise<Uint8Array> {
-    return key.sign(JOIN_CONTEXT, this.#joinMessage(record, this.#roster.hashAt(this.#roster.version)))
+  signJoin(key: SigningKey, record: MemberRecord, kind: 'join' | 'replace' = 'join'): Promise<Uint8Array> {
+    return key.sign(proofContext(kind), this.#joinMessage(record, this.#roster.hashAt(this.#roster.version)))
   }
 
   async advance({ seq, digest }: LogPosition, { hash }: LogEntry): Promise<LogPosition> {
@@ -96,7 +97,9 @@ export class EntrySignatures {
       return equalBytes(await documentId(hash, added.id, proof), this.#id) ? change : undefined
     if (entry.kind === 'invite' || entry.kind === 'add') return change
     const message = this.#joinMessage(added, entry.previous)
-    return (await signatures.verify(added.signingKey, JOIN_CONTEXT, message, proof)) ? change : undefined
+    return (await signatures.verify(added.signingKey, proofContext(entry.kind), message, proof))
+      ? change
+      : undefined
   }
 
   #joinMessage(record: MemberRecord, previous: Uint8Array): Uint8Array {

@@ -1,0 +1,128 @@
+// Tests the roster entry by which a member replaces its key, and attempts to abuse it.
+
+import { expect, it } from 'vitest'
+import type { Replica } from '../../client/documents/replica.ts'
+import { concat } from '../../protocol/core/base/bytes.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import {
+  type MemberKeys,
+  memberKeys,
+  memberRecord,
+  openEpochs,
+} from '../../protocol/documents/crypto/keys.ts'
+import { type DocumentRole, encodeMemberRecord, type LogEntry } from '../../protocol/documents/entry.ts'
+import { KEY_ENVELOPE_BYTES, REPLACEMENTS_MAX, type RosterSlot } from '../../protocol/documents/roster.ts'
+import { SimulatedDevice } from './simulation/device.ts'
+import { SimulatedDocument } from './simulation/document.ts'
+
+const replicaOf = ({ replica }: SimulatedDevice) => replica as Replica
+const bodyOf = (device: SimulatedDevice) => replicaOf(device).doc.getText('body')
+const newKeys = ({ suite, random }: SimulatedDocument) => memberKeys(suite, random.bytes(32))
+
+async function create(role: DocumentRole) {
+  const document = await SimulatedDocument.create(1)
+  await document.settle([document.owner])
+  const bob = await document.admit('bob', role)
+  await document.settle([document.owner])
+  return { document, roster: document.edge.server.log.roster, ada: document.owner, bob }
+}
+
+/** Opens the document with new keys, on a device that also has the keys of `old`. */
+async function replace(document: SimulatedDocument, old: SimulatedDevice, self?: MemberKeys) {
+  const access = { id: old.access.id, self: self ?? (await newKeys(document)), former: [old.access.self] }
+  const device = new SimulatedDevice(document, `${old.name}+`, access)
+  await device.openTab()
+  await document.pass(10_000)
+  return device
+}
+
+it.each(['read', 'write', 'admin'] as const)(
+  'a member keeps the role %s, and its old key loses everything',
+  async (role) => {
+    const { document, roster, ada, bob } = await create(role)
+    bodyOf(ada).insert(0, 'a')
+    if (role !== 'read') bodyOf(bob).insert(0, 'a')
+    await document.settle([ada, bob])
+    const before = bodyOf(ada).toString()
+    const oldSlot = roster.find(bob.access.self.id) as RosterSlot
+    const next = await replace(document, bob)
+    bodyOf(ada).insert(before.length, 'b')
+    await document.settle([ada, next])
+    expect(roster.members.map((slot) => slot.role)).toEqual(['admin', role])
+    expect([bodyOf(next).toString(), bodyOf(bob).toString()]).toEqual([`${before}b`, before])
+    expect(replicaOf(bob).log.problem).toBe('removed')
+    expect(roster.epoch).toBe(1)
+    const opened = await openEpochs(document.suite, roster, oldSlot, bob.access.self)
+    expect(opened, 'the old key has no keys for the new epoch, even with help from the edge').toHaveLength(1)
+    expect(replicaOf(await replace(document, bob)).membership.slot, 'a thief comes too late').toBeUndefined()
+    expect(bodyOf(await document.admit('cy', 'read')).toString()).toBe(`${before}b`)
+  },
+)
+
+it('a reader who replaces its key learns no write key, and can remove nobody', async () => {
+  const { document, roster, ada, bob } = await create('read')
+  ada.kill(...ada.tabs)
+  const { membership } = replicaOf(await replace(document, bob))
+  expect([roster.epoch, roster.needsNewKeys, membership.slot?.role]).toEqual([0, true, 'read'])
+  const rotation = concat([new Uint8Array(64), new Uint8Array(2 * KEY_ENVELOPE_BYTES)])
+  expect(roster.check(await membership.sign('remove', rotation))).toBeUndefined()
+  await ada.openTab()
+  await document.pass(10_000)
+  expect([roster.epoch, roster.needsNewKeys]).toEqual([1, false])
+  const live = (await membership.keys?.sealLive(Uint8Array.of(1))) ?? NO_BYTES
+  expect(await replicaOf(ada).membership.keys?.openLive(live, false)).toBeDefined()
+  expect(await replicaOf(ada).membership.keys?.openLive(live, true)).toBeUndefined()
+})
+
+it('a replacement needs the consent of the new key, and cannot take the place of another member', async () => {
+  const { document, ada, bob } = await create('read')
+  const { membership } = replicaOf(bob)
+  const verify = async (target: MemberKeys, prover: MemberKeys, kind: 'join' | 'replace') => {
+    const record = await memberRecord(document.suite, target)
+    const proof = await membership.signatures.signJoin(prover.key, record, kind)
+    const body = concat([encodeMemberRecord(record), new Uint8Array(KEY_ENVELOPE_BYTES), proof])
+    return membership.signatures.verifyChange((await membership.sign('replace', body)) as LogEntry)
+  }
+  const other = await newKeys(document)
+  expect(await verify(other, other, 'replace')).toMatchObject({ added: { role: 'read' } })
+  expect(await verify(other, bob.access.self, 'replace')).toBeUndefined()
+  expect(await verify(other, other, 'join')).toBeUndefined()
+  expect(await verify(ada.access.self, ada.access.self, 'replace')).toBeUndefined()
+})
+
+it('a reader can neither fill the roster nor evade its removal by replacing its key', async () => {
+  const { document, roster, ada, bob } = await create('read')
+  let current = bob
+  for (let count = 0; count < REPLACEMENTS_MAX; count++) current = await replace(document, current)
+  expect(replicaOf(current).membership.slot?.role).toBe('read')
+  expect(replicaOf(await replace(document, current)).membership.slot).toBeUndefined()
+  const admin = replicaOf(ada)
+  document.changeRoster(admin, () => admin.membership.remove(bob.access.self.id, document.world.nowMs))
+  await document.pass(10_000)
+  expect(roster.members).toHaveLength(1)
+})
+
+it.each([
+  ['read', 'write'],
+  ['write', 'read'],
+] as const)(
+  'if the old key may %s and the new one has been invited to %s, one writer remains',
+  async (oldRole, role) => {
+    const { document, roster, bob } = await create(oldRole)
+    const invited = await document.admit('invited', role)
+    invited.kill(...invited.tabs)
+    const next = await replace(document, bob, invited.access.self)
+    await document.settle([next])
+    expect(roster.members.slice(1)).toMatchObject([{ id: invited.access.self.id, role: 'write' }])
+  },
+)
+
+it('nobody can take over a password-protected document', async () => {
+  const { owner } = await SimulatedDocument.create(1)
+  const creation = { salt: owner.access.creation?.salt ?? NO_BYTES, role: 'write' as const }
+  const document = new SimulatedDocument(2, { ...owner.access, creation })
+  await document.owner.openTab()
+  await document.settle([document.owner])
+  await replace(document, document.owner)
+  expect(document.edge.server.log.roster.version).toBe(1)
+})
