@@ -36,6 +36,7 @@ export type {
   RoomChannel,
   RoomFileOptions,
   SendOptions,
+  SignOutOptions,
   Status,
   To,
   Transfer,

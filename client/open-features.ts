@@ -1,5 +1,6 @@
 // Opens the features that are listed in features.ts. This module is loaded together with those features.
 
+import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted } from '../protocol/core/base/promises.ts'
 import type { Waypost } from './core/api.ts'
 import type { WaypostClient } from './core/client.ts'
@@ -20,10 +21,11 @@ export async function openFeatures(waypost: Waypost, opened: Set<unknown>): Prom
 
 /** Resolves when a client with a persistent identity may be handed to the application. Closes the client if that fails. */
 export async function started(client: WaypostClient, signal = new AbortController().signal): Promise<void> {
+  void client.parts.lifecycle?.ended.then((reason) => client.close(reason))
   try {
     await orAborted(Promise.all([restoreBlocked(client), client.features?.extensions.ready]), signal)
   } catch (problem) {
-    await client.close()
+    await client.close(problem instanceof WaypostError ? problem : undefined)
     throw problem
   }
 }

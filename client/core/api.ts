@@ -155,8 +155,27 @@ export interface Waypost extends Closable {
    * await waypost.block(peer.id, false) // Unblocks the peer.
    */
   block(peer: PeerId, blocked?: boolean): Promise<void>
+  /**
+   * Closes the client in all tabs, removes this device from the user's list if the edge is reachable, and deletes the identity from this
+   * device with its documents and mail. Call it before you end the login on your server. It also works after the client has closed.
+   *
+   * @throws {WaypostError} `unsent-work` if edits or mail exist only on this device and cannot be sent in time. Nothing is deleted then.
+   * @example
+   * await waypost.signOut().catch((error) => {
+   *   if (error.code !== 'unsent-work' || !confirm('Discard your unsent changes?')) throw error
+   *   return waypost.signOut({ discardUnsent: true })
+   * })
+   */
+  signOut(options?: SignOutOptions): Promise<void>
   status(): Status
   readonly on: On<ClientEvents>
+}
+
+export interface SignOutOptions {
+  /** Signs out at once, even if edits or mail are lost. */
+  readonly discardUnsent?: boolean
+  /** How long to wait for unsent edits and mail. Default: 7,000. */
+  readonly timeoutMs?: number
 }
 
 export interface ClientEvents {
@@ -192,7 +211,8 @@ export interface Status {
 
 /**
  * Returns the secret from which an identity is derived: the result of `createIdentitySecret` (or the `Response` that contains it),
- * `passkeySecret` or `recoveryPhraseSecret`, or 32 secret random bytes. It is called only if this device does not have the identity yet.
+ * `passkeySecret` or `recoveryPhraseSecret`, or 32 secret random bytes. It is called only if this device does not have the identity yet, or if
+ * the edge has refused the stored one as replaced or conflicting.
  * If it fails, `connect()` rejects and nothing is stored.
  */
 export type IdentitySecret = () => string | Uint8Array | Response | Promise<string | Uint8Array | Response>
@@ -225,7 +245,7 @@ export interface Identities {
     passphrase: string,
     options?: { readonly lock?: string },
   ): Promise<PeerId>
-  /** Deletes the identity and all data stored with it. Without a backup, this cannot be undone. */
+  /** Deletes the identity and all data stored with it, and closes its clients. Without a backup, this cannot be undone. */
   forget(name: string): Promise<void>
 }
 

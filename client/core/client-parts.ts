@@ -3,7 +3,7 @@
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import type { DeclineReason } from '../../protocol/core/wire/frame-registry.ts'
-import type { ConnectOptions } from './api.ts'
+import type { ConnectOptions, Waypost } from './api.ts'
 import { Failures } from './base/failures.ts'
 import type { IdentityChoice } from './base/types.ts'
 import { Edges } from './edge/edges.ts'
@@ -21,6 +21,8 @@ export interface ClientOptions {
   readonly traceparent: (() => string | undefined) | undefined
   readonly tokens?: Tokens | undefined
   readonly replace?: ConnectOptions['replace']
+  /** Connects another client with the same edges and options, apart from these changes. */
+  reconnect?(changes: object): Promise<Waypost>
 }
 
 export interface ClientParts extends Omit<OpenIdentity, 'storage'>, ClientOptions {

@@ -119,6 +119,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
       join: (name, options) => this.#join(name, options),
       channel: (name, options?: ChannelOptions<never>) => this.channels.open(name, options),
       block: (peer, isBlocked = true) => block(this, peer, isBlocked),
+      signOut: (options) => parts.lifecycle?.signOut(this, options) ?? close(),
       status: () => statusOf(this),
       on: (event, listener) => this.listeners.add(event, listener),
       close,
@@ -398,7 +399,8 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     await this.features?.close()
     this.parts.edges.close()
     this.links.close()
-    await this.parts.release()
+    // If an enrolled identity conflicts, another user has signed in, who must not inherit its data by replacing it.
+    await this.parts.release(error?.code === 'identity-conflict' && this.api.userId ? undefined : error)
     this.listeners.emit('close', error)
   }
 }

@@ -4,11 +4,12 @@
 import type { Share } from '../../protocol/core/base/traffic.ts'
 import type { Contact, MailOptions, MailReceipt, Room, To, Via } from './api.ts'
 import type { Endpoint, FeatureStatus, PeerId } from './base/types.ts'
+import type { SignOutHooks } from './identity/identity.ts'
 import type { Handling, PeerLink } from './link/peer-link.ts'
 import type { DirectExtensions } from './webrtc/direct-path.ts'
 
 /** The extension points of the core. In each client, only one feature may use a given extension point. */
-export interface Extensions extends DirectExtensions {
+export interface Extensions extends DirectExtensions, SignOutHooks {
   /** Routes the reliable messages of the client's own channels. Without a router, these messages travel only over links. */
   readonly messageRouter?: MessageRouter
   /** Controls when streams may send. This applies to the streams of the application and of all features. */

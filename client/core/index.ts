@@ -22,6 +22,7 @@ export type {
   StreamShaper,
 } from './extensions.ts'
 export type { EdgeAccess } from './host/edge-directory.ts'
+export type { Identity, OpenIdentity } from './identity/identity.ts'
 export { type Entry, type Storage, storageBelow } from './identity/storage.ts'
 export { type Handling, UNACKNOWLEDGED } from './link/peer-link.ts'
 export type { SelectiveRoom } from './room/selective-room.ts'
@@ -52,6 +53,7 @@ export type {
   Handle,
   HandleEvents,
   HandleState,
+  IdentitySecret,
   MailReceipt,
   On,
   PeerId,

@@ -223,10 +223,11 @@ export async function dismissDocument(
 
 /** Schedules the background sync, unless it is already scheduled or running. */
 function syncLater(documents: OpenDocuments, delayMs = FIRST_SYNC_MS): void {
+  const sync = async () => (await import('./catalogue.ts')).syncClosedDocuments(documents)
   const run = async () => {
     let waitMs: number | undefined = SYNC_PERIOD_MS
     try {
-      await (await import('./catalogue.ts')).syncClosedDocuments(documents)
+      await sync()
     } catch (error) {
       // Stop syncing if the edge refuses this client. Open documents report the refusal to the application. The next `openDocument` or
       // `listDocuments` restarts the sync.
@@ -237,6 +238,7 @@ function syncLater(documents: OpenDocuments, delayMs = FIRST_SYNC_MS): void {
     if (waitMs !== undefined) syncLater(documents, waitMs)
   }
   if (documents.host.signal.aborted) return
+  documents.host.extend({ flush: async () => Promise.all([documents.sendNow(), sync()]) })
   documents.syncTimer ??= setTimeout(run, delayMs)
   // Do not keep a Node process alive for the background sync.
   ;(documents.syncTimer as { unref?: () => void }).unref?.()

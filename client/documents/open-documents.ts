@@ -9,15 +9,7 @@ import type { SocketEnd } from '../../protocol/core/reconnecting-socket/reconnec
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import { parseDocumentFrame, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
-import {
-  type CallOptions,
-  type EdgeAccess,
-  type Endpoint,
-  type FeatureHost,
-  REAL_TIME,
-  type Waypost,
-  wallClockMs,
-} from '../core/index.ts'
+import { type CallOptions, type EdgeAccess, type Endpoint, type FeatureHost, REAL_TIME, type Waypost, wallClockMs } from '../core/index.ts'
 import { FOLDERS } from './device-log.ts'
 import type { LogSocket, SocketListener } from './log-sync.ts'
 import type { DocumentAccess } from './membership.ts'
@@ -108,9 +100,7 @@ export class OpenDocuments {
     host.onClose(() => Promise.all([...this.#open.keys()].map((each) => each.close())))
     host.signal.addEventListener('abort', () => clearTimeout(this.syncTimer))
     // Flush when the page is hidden, because it may never run again.
-    const flush = () => {
-      for (const { replica } of this.#open.values()) if (document.hidden) void replica.log.sendDue(true)
-    }
+    const flush = () => document.hidden && this.sendNow()
     globalThis.document?.addEventListener('visibilitychange', flush, { signal: host.signal })
   }
 
@@ -125,6 +115,11 @@ export class OpenDocuments {
   async releaseDoc(doc: unknown): Promise<void> {
     for (const document of this.#open.keys())
       if (document.doc === doc && document.hasEnded) await document.close()
+  }
+
+  /** Appends the pending edits of all open documents without the usual delay. */
+  sendNow(): Promise<unknown> {
+    return Promise.all([...this.#open.values()].map(({ replica }) => replica.log.sendDue(true)))
   }
 
   isOpen(name: string): boolean {

@@ -10,6 +10,7 @@
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import { type DocumentFrame, documentFrame } from '../../protocol/documents/frames.ts'
 import { LIVE_BYTES_MAX, LIVE_PERIOD_MS } from '../../protocol/documents/limits.ts'
 import { type Alarm, oncePerMicrotask, type Storage } from '../core/index.ts'
@@ -69,7 +70,8 @@ export class Replica {
   /** Opens the replica with the content stored on this device. Call `log.connect()` to start syncing. */
   static async open(ports: ReplicaPorts, access: DocumentAccess, options: ReplicaOptions): Promise<Replica> {
     const { suite } = ports
-    const tab = toBase64url(suite.random(9))
+    // The '~' tells `signOut()` that pending updates of the catalogue are not the user's work.
+    const tab = (access.creation?.salt === CATALOGUE_SALT ? '~' : '') + toBase64url(suite.random(9))
     const device = new DeviceLog({ ...ports, name: toBase64url(access.id), tab })
     const { roster, updates } = await device.load()
     const membership = new Membership(suite, access, device)

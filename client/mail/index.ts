@@ -25,8 +25,9 @@ export async function openMail(waypost: Waypost): Promise<void> {
   try {
     const users = usersOf(waypost)
     // A device that the edge refuses to enrol must not open a mailbox.
-    const [{ Mail }] = await Promise.all([import('./mail.ts'), users.ready])
+    const [{ Mail, hasUnsentMail }] = await Promise.all([import('./mail.ts'), users.ready])
     const mail = new Mail(host, users)
+    host.extend({ hasUnsent: (storageOf) => hasUnsentMail(storageOf('mail')) })
     host.showStatus(() => mail.status)
     host.onClose(() => mail.close())
   } catch (error) {

@@ -85,3 +85,10 @@ export async function unreadMessages(
 export function bytesOf({ parts }: OutboxMessage): number {
   return parts.reduce((sum, part) => sum + part.length, 0)
 }
+
+/** Resolves to true if the stored outbox has a message that has not reached its recipient. Receipts and extra copies do not count. */
+export async function hasUnsentMail(storage: Storage): Promise<boolean> {
+  const isMessage = (id: string, bytes: Uint8Array) =>
+    !id.includes('/') && !id.endsWith(COPY_SUFFIX) && unpackOut(bytes)?.isMessage
+  return (await storage.list(OUT)).some(([name, bytes]) => isMessage(name.slice(OUT.length), bytes))
+}

@@ -7,6 +7,9 @@ import { hostOf, type PeerId, type Waypost } from '../core/index.ts'
 import { usersOf } from './index.ts'
 import { request } from './requests.ts'
 
+export { type PasskeyOptions, passkeySecret } from './passkey.ts'
+export { createRecoveryPhrase, recoveryPhraseSecret } from './recovery-phrase.ts'
+
 export interface User {
   readonly userId: string
   /** The id of the user's identity, which is the same on all of their devices. */

@@ -68,7 +68,10 @@ export class Users {
     this.#host = host
     this.ready = host.isPersistent ? this.#start() : Promise.resolve()
     this.ready.catch(() => {}) // `connect()` reports the error.
-    host.extend({ ready: this.ready })
+    host.extend({
+      ready: this.ready,
+      leave: async () => this.#user && this.removeDevice(await this.deviceId()),
+    })
     host.signal.addEventListener('abort', () => this.#retries.forEach(clearTimeout))
     host.onPeer(({ id, access }, isConnected) => {
       if (isConnected && access?.userId !== undefined)

@@ -53,3 +53,10 @@ export function openUser(
     ...options,
   })
 }
+
+/** Options for a client that cannot reach a closed edge, because the server of its tokens is down. */
+export const withOutage = { token: () => Promise.reject(new TypeError('Failed to fetch')) }
+
+/** Resolves to the code of the error with which the client closes. */
+export const closeCodeOf = (waypost: Waypost) =>
+  new Promise<string | undefined>((resolve) => waypost.on('close', (error) => resolve(error?.code)))

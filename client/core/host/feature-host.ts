@@ -11,7 +11,7 @@ import type { ClientEvents, ConnectOptions, SendOptions, Via, Waypost } from '..
 import type { Endpoint, PeerId, WaypostStream } from '../base/types.ts'
 import type { EdgeClock } from '../edge/edge-clock.ts'
 import type { Extensions } from '../extensions.ts'
-import type { Identity } from '../identity/identity.ts'
+import type { Identity, IdentityLifecycle, OpenIdentity } from '../identity/identity.ts'
 import type { Storage } from '../identity/storage.ts'
 import type { Circuit, Forward } from '../link/circuit.ts'
 import type { ActiveRoom } from '../room/active-room.ts'
@@ -101,6 +101,14 @@ export interface ClientControl {
   /** True if the application has passed `token` to `connect()`. */
   readonly hasToken: boolean
   readonly replace: ConnectOptions['replace']
+  /** The identities that this client's identity has replaced on this device. */
+  readonly former: readonly Identity[]
+  /** Undefined unless the identity is persistent. */
+  readonly replaceIdentity: IdentityLifecycle['replace'] | undefined
+  /** Returns the keys that a feature's host would have with another identity. */
+  keysOf(identity: Identity, feature: string): Pick<FeatureHost, 'self' | 'secret'>
+  /** Connects a second client with the identity that is about to replace this one. */
+  connectAs(next: OpenIdentity, replace: ConnectOptions['replace']): Promise<Waypost>
   setUserId(userId: string | undefined): void
   emit(event: 'keychange', ...args: Parameters<ClientEvents['keychange']>): void
   /** Closes the client, and passes the error to the application's `close` listeners. */

@@ -8,7 +8,7 @@ import { UNPROVEN_BYTES_MAX } from '../../../protocol/core/room/client/limits.ts
 import { lacks } from '../../../protocol/core/room/client/roster.ts'
 import { encodeFeatureMessage, tryDecodeFeatureMessage } from '../../../protocol/core/wire/feature-message.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Via } from '../api.ts'
+import type { Via, Waypost } from '../api.ts'
 import type { Endpoint, FeatureStatus, PeerId } from '../base/types.ts'
 import { reject } from '../channels/messages.ts'
 import { Streams } from '../channels/stream-router.ts'
@@ -141,13 +141,11 @@ class FeatureRegistry implements ClientFeatures {
     const { parts, links } = client
     parts.storage ??= memoryStorage()
     const label = `waypost/${name}`
-    const key = parts.identity.featureKey ?? parts.suite.random(32)
     const linkTo = (to: Endpoint | PeerId) =>
       typeof to === 'string' ? links.find(to, name) : links.all.get(to.connectionId)
     return {
       waypost: client.api,
-      self: restrictedIdentity(parts.identity),
-      secret: (use) => parts.suite.hash.hmac(key, utf8(JSON.stringify([name, parts.network, use]))),
+      ...featureKeys(client, parts.identity, name),
       isPersistent: parts.isPersistent,
       network: parts.network,
       suite: parts.suite,
@@ -291,6 +289,11 @@ function clientControl(client: WaypostClient): FeatureHost['client'] {
   return {
     hasToken: client.parts.tokens !== undefined,
     replace: client.parts.replace,
+    former: client.parts.former ?? [],
+    replaceIdentity: client.parts.lifecycle?.replace,
+    keysOf: (identity, feature) => featureKeys(client, identity, feature),
+    connectAs: (identity, replace) =>
+      client.parts.reconnect?.({ identity, replace, signal: undefined }) as Promise<Waypost>,
     setUserId: (userId) => void Object.assign(client.api, { userId }),
     emit: (event, change) => void client.listeners.emit(event, change),
     close: (error) => client.close(error),
@@ -315,6 +318,13 @@ function roomControl(client: WaypostClient, onMembersChange: RoomControl['onMemb
  */
 function isForFeatures({ isReachable, isVisible, via }: PeerLink): boolean {
   return isReachable && (isVisible || via === 'direct')
+}
+
+function featureKeys({ parts }: WaypostClient, identity: Identity, feature: string) {
+  const key = identity.featureKey ?? parts.suite.random(32)
+  const secret = (use: string) =>
+    parts.suite.hash.hmac(key, utf8(JSON.stringify([feature, parts.network, use])))
+  return { self: restrictedIdentity(identity), secret }
 }
 
 function restrictedIdentity({ sessionSecret, featureKey, key, ...rest }: Identity): FeatureHost['self'] {

@@ -24,8 +24,8 @@ export interface StoredIdentity {
 /** The storage of one identity on this device. All failures are `storage-failed`. */
 export interface Database {
   identity(): Promise<StoredIdentity | 'damaged' | undefined>
-  /** Stores the identity. Resolves to false if another tab or process stored one first. */
-  add(identity: StoredIdentity): Promise<boolean>
+  /** Stores the identity. Resolves to false if another tab or process stored one first, unless `overwrites` is set. */
+  add(identity: StoredIdentity, overwrites?: boolean): Promise<boolean>
   /** Resolves to the rows from `from` (inclusive) to `to` (exclusive), ordered by row key. */
   read(from: string, to: string, limit?: number): Promise<readonly Row[]>
   /**

@@ -1,4 +1,4 @@
-// Creates, opens, lists, exports, imports and deletes the persistent identities on a device.
+// Creates, opens, lists, exports, imports, replaces and deletes the persistent identities on a device.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -7,28 +7,21 @@ import type { Subtle, SubtleKey } from '../../../protocol/core/crypto/subtle-cry
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { FEATURE_KEY_LABEL, identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
 import { type BackupProblem, makeBackup, openBackup } from '../../../protocol/core/identity/storage/backup.ts'
-import {
-  newSecrets,
-  type OpenProblem,
-  openSecrets,
-  type Secrets,
-  sealSecrets,
-} from '../../../protocol/core/identity/storage/identity-record.ts'
-import {
-  IDENTITY_NAME_LENGTH_MAX,
-  PASSPHRASE_LENGTH_MAX,
-} from '../../../protocol/core/identity/storage/limits.ts'
+import { newSecrets, type OpenProblem, openSecrets, type Secrets, sealSecrets } from '../../../protocol/core/identity/storage/identity-record.ts'
+import { IDENTITY_NAME_LENGTH_MAX, PASSPHRASE_LENGTH_MAX } from '../../../protocol/core/identity/storage/limits.ts'
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
-import type { Identities, PersistentIdentity } from '../api.ts'
+import type { Identities, PersistentIdentity, IdentitySecret, SignOutOptions } from '../api.ts'
 import { checkOptions } from '../base/options.ts'
 import type { IdentityChoice } from '../base/types.ts'
-import { withDeviceSession } from './device-session.ts'
 import { type Database, type Device, encryptedStorage, type StoredIdentity } from './encrypted-storage.ts'
-import { type OpenIdentity, openSuite } from './identity.ts'
+import { type OpenIdentity, openSuite, type IdentityLifecycle, type ManagedClient, withSession } from './identity.ts'
 import { rootFromSecret } from './identity-secret.ts'
 import { browserDevice } from './indexeddb.ts'
 import { PassStore } from './pass-store.ts'
 import { nodeDevice } from './sqlite.ts'
+import { NO_BYTES } from '../../../protocol/core/base/units.ts'
+import { ATTEMPTED, announce, attemptAtEdge, awaitSent, FORMER, leftovers, OUTDATED, replaced, signedOut, successorStorage, watchEnd } from './identity-lifecycle.ts'
+import type { Storage } from './storage.ts'
 
 function checkChosen(what: string, choice: IdentityChoice): Exclude<IdentityChoice, string> {
   if (typeof choice === 'string') {
@@ -79,42 +72,204 @@ function takeOption<Name extends string>(
   return passphrase
 }
 
-/** Opens an identity for connect(). Creates it if this name is new. */
+/** The tab that holds this lock may call `secret()`, and change the identity's root. */
+const SECRET_LOCK = 'secret'
+
+/** Where an identity is stored, and how to open it. */
+interface Place {
+  readonly device: Device
+  readonly cryptography: StorageCrypto
+  readonly name: string
+  readonly passphrase: string | undefined
+}
+
+/** A stored identity that has been decrypted. */
+interface Unlocked {
+  readonly id: PeerId
+  readonly secrets: Secrets
+  /** The whole storage, including the folders of all keys. */
+  readonly storage: Storage & { close(): Promise<void> }
+}
+
+/** The identities that `replace` has opened, but not stored yet. */
+const successors = new WeakSet<object>()
+
+/** Opens an identity for connect(). Creates it if this name is new, and derives it again if the edge has refused its key. */
 export async function openPersistentIdentity(
   chosen: IdentityChoice,
   signal = new AbortController().signal,
 ): Promise<OpenIdentity> {
+  if (successors.has(chosen as object)) return chosen as unknown as OpenIdentity
   const { name, passphrase, secret, directory } = checkChosen('connect: identity', chosen)
-  const { device, cryptography } = await deviceFor(directory)
-  const { suite } = cryptography
-  const database = await device.open(name)
+  const place = { ...(await deviceFor(directory)), name, passphrase }
+  const database = await place.device.open(name)
   try {
-    if ((await database.identity()) === undefined) {
-      // Tabs that start at the same time take turns, so that only the first one calls `secret()`, which may prompt the user.
-      const unlock = secret && (await database.lock('secret', { signal }))
-      try {
-        if ((await database.identity()) === undefined) {
-          const root = secret && (await orAborted(rootFromSecret(suite.hash, secret), signal))
-          await add(device, database, cryptography, name, newSecrets(suite.random, root), passphrase)
-        }
-      } finally {
-        unlock?.()
-      }
-    }
-    const stored = await database.identity()
-    const secrets = await secretsOf(device, cryptography, name, stored, passphrase)
-    const storage = await encryptedStorage(cryptography, secrets.store, database)
-    const identity = {
-      ...(await withDeviceSession(suite, secrets, storage)),
-      featureKey: await suite.hash.hmac(secrets.root, FEATURE_KEY_LABEL),
-    }
+    const unlocked = await unlockOrCreate(place, database, secret, signal)
+    const { id, secrets, storage } = unlocked
+    const opened = await withKeys(place, storage, secrets.root, await rootsIn(storage, FORMER))
     wipe(secrets)
-    return { identity, storage, passes: new PassStore(storage), release: storage.close }
+    const { ended, stop } = watchEnd(place.device, name, id)
+    const release = async (reason?: WaypostError) => {
+      stop()
+      // If the mark cannot be written, the edge refuses the next client too, which then tries again.
+      if (reason?.code === 'identity-replaced' || reason?.code === 'identity-conflict')
+        await storage.commit(new Map([[OUTDATED + id, NO_BYTES]])).catch(() => {})
+      await storage.close()
+    }
+    const lifecycle: IdentityLifecycle = {
+      ended,
+      signOut: (client, options) => signOut(place, client, { stop, release }, options),
+      replace: (secret, handOver) => replace(place, id, secret, handOver),
+    }
+    return { ...opened, lifecycle, release }
   } catch (problem) {
     database.close()
     throw signal.aborted
       ? new WaypostError('aborted', 'connect was aborted', { cause: signal.reason })
       : problem
+  }
+}
+
+async function unlockOrCreate(
+  place: Place,
+  database: Database,
+  secret: IdentitySecret | undefined,
+  signal: AbortSignal,
+): Promise<Unlocked> {
+  const { suite } = place.cryptography
+  const current = async () =>
+    (await database.identity()) === undefined ? undefined : unlock(place, database)
+  const isUsable = async ({ id, storage }: Unlocked) => !secret || !(await storage.get(OUTDATED + id))
+  let unlocked = await current()
+  if (unlocked && (await isUsable(unlocked))) return unlocked
+  // Tabs that start at the same time take turns, so that only the first one calls `secret()`, which may prompt the user.
+  const release = secret && (await database.lock(SECRET_LOCK, { signal }))
+  try {
+    unlocked = await current()
+    if (unlocked && (await isUsable(unlocked))) return unlocked
+    const root = secret ? await orAborted(rootFromSecret(suite.hash, secret), signal) : undefined
+    if (unlocked && root) await exchangeRoot(place, database, unlocked, root)
+    else await add(place, database, newSecrets(suite.random, root))
+    return await unlock(place, database)
+  } finally {
+    release?.()
+  }
+}
+
+async function unlock(
+  { device, cryptography, name, passphrase }: Place,
+  database: Database,
+): Promise<Unlocked> {
+  const stored = await database.identity()
+  const secrets = await secretsOf(device, cryptography, name, stored, passphrase)
+  const id = peerIdText((stored as StoredIdentity).id)
+  return { id, secrets, storage: await encryptedStorage(cryptography, secrets.store, database) }
+}
+
+/** Runs the work on its own connection to the database, which stays open if the client closes meanwhile. */
+async function withUnlocked<Result>(
+  place: Place,
+  work: (unlocked: Unlocked, database: Database) => Promise<Result>,
+): Promise<Result> {
+  const database = await place.device.open(place.name)
+  let unlocked: Unlocked | undefined
+  try {
+    unlocked = await unlock(place, database)
+    return await work(unlocked, database)
+  } finally {
+    if (unlocked) wipe(unlocked.secrets)
+    await (unlocked?.storage ?? database).close()
+  }
+}
+
+const rootsIn = async (storage: Storage, folder: string) =>
+  (await storage.list(folder)).map(([, root]) => root)
+
+async function withKeys(
+  { cryptography: { suite } }: Place,
+  whole: Storage,
+  root: Uint8Array,
+  formerRoots: Uint8Array[],
+) {
+  const identityOf = async (root: Uint8Array) => ({
+    ...(await withSession(suite, await identityFromRoot(suite, root))),
+    featureKey: await suite.hash.hmac(root, FEATURE_KEY_LABEL),
+  })
+  const identity = await identityOf(root)
+  const former = (await Promise.all(formerRoots.map(identityOf))).filter(({ id }) => id !== identity.id)
+  const storage = formerRoots.length === 0 ? whole : successorStorage(whole, identity.id)
+  return { identity, former, storage, passes: new PassStore(storage) }
+}
+
+/** The old root is stored before it is overwritten, so a crash between the two steps loses nothing. */
+async function exchangeRoot(
+  place: Place,
+  database: Database,
+  old: Unlocked,
+  root: Uint8Array,
+): Promise<void> {
+  const id = peerIdText((await identityFromRoot(place.cryptography.suite, root)).id)
+  if (id === old.id) return old.storage.commit(new Map([[OUTDATED + id, undefined]]))
+  const changes = new Map(await leftovers(old.storage, id))
+  for (const [key, attempted] of await old.storage.list(ATTEMPTED))
+    if (key !== ATTEMPTED + id) changes.set(key.replace(ATTEMPTED, FORMER), attempted)
+  await old.storage.commit(changes.set(FORMER + old.id, old.secrets.root).set(OUTDATED + id, undefined))
+  await add(place, database, { root, store: old.secrets.store }, true)
+  announce(place.device, place.name, id)
+}
+
+function replace<Result>(
+  place: Place,
+  id: PeerId,
+  secret: IdentitySecret,
+  handOver: (next: OpenIdentity) => Promise<Result>,
+): Promise<Result> {
+  return withUnlocked(place, async (old, database) => {
+    const { storage } = old
+    await storage.lock(SECRET_LOCK) // Closing the storage releases it.
+    if (peerIdText(((await database.identity()) as StoredIdentity).id) !== id) throw replaced()
+    const root = await rootFromSecret(place.cryptography.suite.hash, secret)
+    const used = [old.secrets.root, ...(await rootsIn(storage, FORMER))]
+    if (used.some((each) => equalBytes(each, root)))
+      throw new WaypostError('secret-failed', 'the new secret has been used before', {
+        hint: 'Raise the `version` of `createIdentitySecret`, or create a new passkey or recovery phrase.',
+      })
+    // An interrupted attempt may have moved documents to the identity of yet another secret.
+    const keys = await withKeys(place, storage, root, [...used, ...(await rootsIn(storage, ATTEMPTED))])
+    await storage.commit(new Map([[ATTEMPTED + keys.identity.id, root]]))
+    const next = { ...keys, release: async () => {} }
+    successors.add(next)
+    const result = await handOver(next)
+    await exchangeRoot(place, database, old, root)
+    return result
+  })
+}
+
+/** Deletes the identity before the client closes, because an application may leave the page as soon as it has closed. */
+async function signOut(
+  place: Place,
+  client: ManagedClient,
+  own: { stop(): void; release(): Promise<void> },
+  options: SignOutOptions = {},
+): Promise<void> {
+  checkOptions('signOut', options, ['discardUnsent', 'timeoutMs'])
+  const { device, name } = place
+  if (options.discardUnsent !== true && (await read(device, name)) !== undefined)
+    await withUnlocked(place, ({ id, storage }) =>
+      rootsIn(storage, FORMER).then(({ length }) =>
+        awaitSent(client, length === 0 ? storage : successorStorage(storage, id), options.timeoutMs),
+      ),
+    )
+  // The other tabs must close first. Otherwise the edge would close them as a removed device.
+  own.stop()
+  announce(device, name)
+  await attemptAtEdge(client.loadFeatures().then((features) => features?.extensions.leave?.()))
+  try {
+    await own.release()
+    await device.erase(name)
+    announce(device, name)
+  } finally {
+    await client.close(signedOut())
   }
 }
 
@@ -176,7 +331,7 @@ async function importBackup(
   const secrets = newSecrets(cryptography.suite.random, root)
   const database = await device.open(name)
   try {
-    const id = await add(device, database, cryptography, name, secrets, lock)
+    const id = await add({ device, cryptography, name, passphrase: lock }, database, secrets)
     if (id === undefined) throw taken()
     return peerIdText(id)
   } finally {
@@ -185,12 +340,13 @@ async function importBackup(
   }
 }
 
-/** Deletes an identity and everything it stored. Other tabs that use it get `storage-failed`. */
+/** Deletes an identity and everything it stored. Its clients close with `signed-out`. */
 async function forget(directory: string | undefined, name: string): Promise<void> {
   checkName('forget: name', name)
   const { device } = await deviceFor(directory)
   if (!(await device.names()).includes(name)) throw notFound(device, name)
   await device.erase(name)
+  announce(device, name)
 }
 
 async function deviceFor(
@@ -224,12 +380,10 @@ async function read(device: Device, name: string): Promise<StoredIdentity | 'dam
 
 /** Resolves to the id, or to undefined if another tab or process created the identity first. */
 async function add(
-  device: Device,
+  { device, cryptography, name, passphrase }: Place,
   database: Database,
-  cryptography: StorageCrypto,
-  name: string,
   secrets: Secrets,
-  passphrase: string | undefined,
+  overwrites = false,
 ): Promise<Uint8Array | undefined> {
   const { id } = await identityFromRoot(cryptography.suite, secrets.root)
   const algorithm = { name: 'AES-GCM', length: 256 }
@@ -240,7 +394,7 @@ async function add(
   ])
   const locked = passphrase !== undefined
   const sealed = await sealSecrets(cryptography, key, { name, id, locked }, secrets, passphrase)
-  return (await database.add({ id, locked, sealed, key })) ? id : undefined
+  return (await database.add({ id, locked, sealed, key }, overwrites)) ? id : undefined
 }
 
 const OPEN_CODES: Readonly<Record<OpenProblem, readonly [ErrorCode, string]>> = {

@@ -9,6 +9,8 @@ import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id
 import { SESSION_BYTES } from '../../../protocol/core/wire/frame-registry.ts'
 import type { PassStore } from './pass-store.ts'
 import type { Storage } from './storage.ts'
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { IdentitySecret, SignOutOptions } from '../api.ts'
 
 let chosen: Promise<Suite> | undefined
 
@@ -49,7 +51,40 @@ export interface OpenIdentity {
   readonly storage: Storage
   /** Undefined unless the identity is persistent. */
   readonly passes?: PassStore
-  release(): Promise<void>
+  /** The identities that this one has replaced on this device. */
+  readonly former?: readonly Identity[]
+  /** Undefined unless the identity is persistent. */
+  readonly lifecycle?: IdentityLifecycle
+  /** `reason` is the error with which the client closes. */
+  release(reason?: WaypostError): Promise<void>
+}
+
+export interface IdentityLifecycle {
+  /** Resolves when any tab has deleted or replaced the identity. */
+  readonly ended: Promise<WaypostError>
+  signOut(client: ManagedClient, options?: SignOutOptions): Promise<void>
+  /**
+   * Derives the next identity from a secret, and stores it in place of this one once `handOver` has succeeded. `next` can be passed to
+   * `connect()` as its `identity`.
+   */
+  replace<Result>(secret: IdentitySecret, handOver: (next: OpenIdentity) => Promise<Result>): Promise<Result>
+}
+
+/** The extension points through which features take part in signing out. */
+export interface SignOutHooks {
+  /** Sends stored work now, instead of at its usual time. */
+  flush?(): Promise<unknown>
+  /** Resolves to true if the storage holds messages that have not left this device. It is also called after the client has closed. */
+  hasUnsent?(storageOf: (feature: string) => Storage): Promise<boolean>
+  /** Tells the edge that this device no longer has the identity. */
+  leave?(): Promise<unknown>
+}
+
+export interface ManagedClient {
+  readonly parts: { readonly network: string }
+  readonly isClosed: boolean
+  loadFeatures(): Promise<{ readonly extensions: SignOutHooks } | undefined>
+  close(reason?: WaypostError): Promise<void>
 }
 
 /** Returns an ephemeral identity, which lasts as long as the client. */

@@ -54,9 +54,11 @@ class IndexedDb implements Database {
     return found && asIdentity(found)
   }
 
-  add(identity: StoredIdentity): Promise<boolean> {
+  add(identity: StoredIdentity, overwrites = false): Promise<boolean> {
     return isAccepted(
-      this.#transact('readwrite', (store) => store.add({ rowKey: IDENTITY_ROW, ...identity })),
+      this.#transact('readwrite', (store) =>
+        store[overwrites ? 'put' : 'add']({ rowKey: IDENTITY_ROW, ...identity }),
+      ),
     )
   }
 

@@ -126,11 +126,11 @@ class SqliteDatabase implements Database {
     return row && decodeIdentity(this.#subtle, row.bytes)
   }
 
-  async add({ id, locked, sealed, key }: StoredIdentity): Promise<boolean> {
+  async add({ id, locked, sealed, key }: StoredIdentity, overwrites = false): Promise<boolean> {
     const raw = await this.#subtle.exportKey('raw', key)
     if (!(raw instanceof ArrayBuffer)) throw new TypeError('a raw key must be bytes')
     const bytes = concat([Uint8Array.of(locked ? 1 : 0), id, new Uint8Array(raw), sealed])
-    const sql = 'INSERT INTO rows VALUES (?, ?) ON CONFLICT DO NOTHING'
+    const sql = `INSERT OR ${overwrites ? 'REPLACE' : 'IGNORE'} INTO rows VALUES (?, ?)`
     return attempt('SQLite', () => Number(this.#connection.prepare(sql).run(IDENTITY_ROW, bytes).changes) > 0)
   }
 

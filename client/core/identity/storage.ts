@@ -42,19 +42,21 @@ export interface EntryRange {
   readonly limit?: number
 }
 
-/** Returns a view of the storage that is limited to one folder. Keys in the view are relative to that folder. */
-export function storageBelow(storage: Storage, folder: string): Storage {
+/** Returns a view of the storage that is limited to one folder. Keys in the view are relative to that folder, except those that match `outside`. */
+export function storageBelow(storage: Storage, folder: string, outside?: RegExp): Storage {
+  const prefixOf = (key: string) => (outside?.test(key) ? '' : folder)
   const below = (commit: Storage['commit']) => (changes: Changes) =>
-    commit(new Map([...changes].map(([key, value]) => [folder + key, value])))
+    commit(new Map([...changes].map(([key, value]) => [prefixOf(key) + key, value])))
   return {
-    get: (key) => storage.get(folder + key),
+    get: (key) => storage.get(prefixOf(key) + key),
     list: async (below, { after, before, ...range } = {}) => {
-      const entries = await storage.list(folder + below, {
+      const prefix = prefixOf(below)
+      const entries = await storage.list(prefix + below, {
         ...range,
-        ...(after !== undefined && { after: folder + after }),
-        ...(before !== undefined && { before: folder + before }),
+        ...(after !== undefined && { after: prefix + after }),
+        ...(before !== undefined && { before: prefix + before }),
       })
-      return entries.map(([key, value]) => [key.slice(folder.length), value])
+      return entries.map(([key, value]) => [key.slice(prefix.length), value])
     },
     commit: below((changes) => storage.commit(changes)),
     lock: (name, options) => storage.lock(folder + name, options),

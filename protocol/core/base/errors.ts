@@ -33,7 +33,7 @@ export const HINTS = {
   'identity-damaged': 'Restore a backup with `identities.import`.',
   'secret-failed': 'Check `identity.secret`.',
   'identity-conflict': 'Pass `identity: { name, secret }`.',
-  'identity-replaced': 'Call `signOut()`, and connect with the new secret.',
+  'identity-replaced': 'Connect again, which calls `secret()` again.',
   'device-removed': 'Call `signOut()`, and connect again.',
   'too-many-devices': 'Remove a device, or connect with `replace: { device: true }`.',
   'user-unknown': 'The user must connect with an `identity` once.',
@@ -44,7 +44,7 @@ export const HINTS = {
 /** Codes that only documents report. Each such error brings its own hint, so that other pages do not download the text. */
 type DocumentCode = 'removed' | 'read-only' | 'damaged' | 'checkpoint-mismatch' | 'internal'
 
-export type ErrorCode = keyof typeof HINTS | DocumentCode
+export type ErrorCode = keyof typeof HINTS | DocumentCode | 'signed-out' | 'unsent-work'
 
 /**
  * A failure that the application may want to handle. Branch on `code`, because the wording of the message can change.

@@ -1,0 +1,90 @@
+// What happens to a persistent identity after it has been created: its key may be replaced, and the user may sign out.
+//
+// A replacement keeps the identity's name and database, and exchanges only the root seed. The former roots stay in the storage, so that
+// this device can still hand over a document that only it knows. Most stored data belongs to one key, such as passes and mail sessions. After
+// a replacement it lives in a folder of the new key, so a tab that is still closing cannot mix the old key's data into it.
+
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { sleep, withDeadline } from '../../../protocol/core/base/promises.ts'
+import { nowMs } from '../base/clock.ts'
+import type { Device } from './encrypted-storage.ts'
+import type { ManagedClient } from './identity.ts'
+import { type Changes, type Storage, storageBelow } from './storage.ts'
+
+/** Prefixes of storage keys, each followed by a peer id. */
+export const FORMER = 'identity/former/'
+/** The root that an unfinished replacement was moving documents to. */
+export const ATTEMPTED = 'identity/attempted/'
+/** Marks a key that the edge has refused, so that the next `connect()` calls `secret()` again. */
+export const OUTDATED = 'identity/outdated/'
+
+/** The data that belongs to the user rather than to one key: documents, blocked peers, and the keys of other users. */
+const LASTING = /^(identity|blocked|documents|users\/[^/]+\/(userId|peer))\//
+const folderOf = (id: string) => `key ${id}/`
+
+/** Returns the storage of a key that has replaced another. */
+export const successorStorage = (storage: Storage, id: string) => storageBelow(storage, folderOf(id), LASTING)
+
+/** Returns the changes that delete all data that the key with this id cannot use. */
+export async function leftovers(storage: Storage, id: string): Promise<Changes> {
+  const isUsable = (key: string) =>
+    (LASTING.test(key) && !key.startsWith(ATTEMPTED)) || key.startsWith(folderOf(id))
+  const keys = (await storage.list('')).map(([key]) => key)
+  return new Map(keys.filter((key) => !isUsable(key)).map((key) => [key, undefined]))
+}
+
+const channelOf = (device: Device, name: string) =>
+  new BroadcastChannel(`waypost identity ${name} ${device.where}`)
+
+/** Tells the identity's clients in all tabs (in Node: in this process) that it now has this id, or that it has been deleted. */
+export function announce(device: Device, name: string, id?: string): void {
+  const channel = channelOf(device, name)
+  channel.postMessage(id ?? '')
+  channel.close()
+}
+
+/** Resolves to the reason why clients with this id must close. */
+export function watchEnd(device: Device, name: string, id: string) {
+  const channel = channelOf(device, name)
+  ;(channel as { unref?: () => void }).unref?.() // In Node, the channel must not keep the process alive.
+  const ended = new Promise<WaypostError>((resolve) => {
+    channel.onmessage = ({ data }) => data !== id && resolve(data ? replaced() : signedOut())
+  })
+  return { ended, stop: () => channel.close() }
+}
+
+export const signedOut = () =>
+  new WaypostError('signed-out', 'the user has signed out', { hint: 'Show your sign-in page.' })
+export const replaced = () => new WaypostError('identity-replaced', 'this identity has been replaced')
+
+/** The default for how long `signOut()` waits for unsent work. An open document sends its edits within five seconds. */
+const SIGN_OUT_WAIT_MS = 7_000
+const UNSENT_POLL_MS = 100
+/** How long `signOut()` waits for each of its optional steps at the edge. */
+const EDGE_WAIT_MS = 3_000
+
+/** Waits for a step that needs the edge, but goes on without it, because signing out must also work offline. */
+export const attemptAtEdge = (step: Promise<unknown> | undefined, ms = EDGE_WAIT_MS) =>
+  withDeadline(Promise.allSettled([step]), ms, () => {})
+
+/** Resolves when the storage holds no edits or mail that exist only on this device. Rejects if some remain after the timeout. */
+export async function awaitSent(
+  client: ManagedClient,
+  storage: Storage,
+  timeoutMs = SIGN_OUT_WAIT_MS,
+): Promise<void> {
+  const hooks = (await client.loadFeatures())?.extensions
+  const storageOf = (feature: string) => storageBelow(storage, `${feature}/${client.parts.network}/`)
+  // We look at the documents' storage ourselves, because this page may not have loaded their code. A '~' marks mere bookkeeping.
+  const hasEdits = async () =>
+    (await storageOf('documents').list('pending/')).some(([key]) => !key.includes('~'))
+  const endMs = nowMs() + timeoutMs
+  await attemptAtEdge(hooks?.flush?.(), Math.min(EDGE_WAIT_MS, timeoutMs))
+  do {
+    await sleep(UNSENT_POLL_MS) // The first pause lets the features store what the application did just before signing out.
+    if (!(await hasEdits()) && !(await hooks?.hasUnsent?.(storageOf))) return
+  } while (nowMs() < endMs && !client.isClosed)
+  throw new WaypostError('unsent-work', 'some edits or messages exist only on this device', {
+    hint: 'Ask the user whether to wait for a connection, or to lose them with `signOut({ discardUnsent: true })`.',
+  })
+}
