@@ -12,6 +12,8 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
 import {
+  DENIALS,
+  type Denial,
   type DocumentFrame,
   type LogPage,
   parsePage,
@@ -116,8 +118,8 @@ export class LogSync {
   #appendAtMs = 0
   /** True while this client authenticates with its invitation instead of its own key. */
   #isGuest = false
-  /** How often the edge has denied this connection. After each denial we try the key of a former identity, and finally our own again. */
-  #denials = 0
+  /** The edge's denials of this connection. After each one we try the key of a former identity, and finally our own again. */
+  #denials: (Denial | undefined)[] = []
   #readProblem: DocumentProblem | undefined
   #writeProblem: DocumentProblem | undefined
   #isDisputed = false
@@ -157,14 +159,15 @@ export class LogSync {
   get readFrame(): Uint8Array {
     const { membership, device } = this.#options
     const { accessKey } =
-      (this.#isGuest && membership.invitation) || (membership.former[this.#denials - 1] ?? membership.self)
+      (this.#isGuest && membership.invitation) ||
+      (membership.former[this.#denials.length - 1] ?? membership.self)
     return readFrame({ ...device.position, accessKey, version: membership.roster.version, base: device.base })
   }
 
   connect(): void {
     this.#socket = this.#options.connect({
       connecting: () => {
-        this.#denials = 0
+        this.#denials = []
         this.#connection = new LogConnection((frame) => this.#socket?.send(frame))
         return this.readFrame
       },
@@ -317,7 +320,11 @@ export class LogSync {
     if (version < membership.roster.version) await this.#uploadRoster(connection, version)
     else if (membership.invitation === undefined) {
       const { length } = membership.former
-      if (length === 0 || this.#denials++ > length) throw new SyncFailure(payload[0] ? 'removed' : 'refused')
+      const denial = DENIALS[payload[0] ?? 0]
+      const isLast = this.#denials.push(denial) > length + 1 || length === 0
+      // If our own key has been replaced, the user is still a member, so the document must stay in the user's list.
+      const isRemoved = denial !== 'replaced' && this.#denials.some((each) => each !== 'unknown')
+      if (isLast) throw new SyncFailure(isRemoved ? 'removed' : 'refused')
     } else {
       // Another tab may have used the invitation already, so we alternate between the invitation's key and this client's own key.
       if (this.#isGuest) membership.invitation = undefined

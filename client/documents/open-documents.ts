@@ -9,7 +9,15 @@ import type { SocketEnd } from '../../protocol/core/reconnecting-socket/reconnec
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import { parseDocumentFrame, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
-import { type CallOptions, type EdgeAccess, type Endpoint, type FeatureHost, REAL_TIME, type Waypost, wallClockMs } from '../core/index.ts'
+import {
+  type CallOptions,
+  type EdgeAccess,
+  type Endpoint,
+  type FeatureHost,
+  REAL_TIME,
+  type Waypost,
+  wallClockMs,
+} from '../core/index.ts'
 import { FOLDERS } from './device-log.ts'
 import type { LogSocket, SocketListener } from './log-sync.ts'
 import type { DocumentAccess } from './membership.ts'

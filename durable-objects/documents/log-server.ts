@@ -14,6 +14,8 @@ import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registr
 import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
 import { blobOf, encodeLogEntry, isEdit, type LogEntry, positionOf } from '../../protocol/documents/entry.ts'
 import {
+  DENIALS,
+  type Denial,
   type DocumentFrame,
   documentFrame,
   type LogPage,
@@ -133,17 +135,20 @@ export class LogServer {
   }
 
   /** Finds the member or invitation that an access key belongs to, or the slot that an admin has added for the caller's peer id. */
-  async slotOf(
-    accessKey: Uint8Array,
-    peer: Uint8Array = NO_BYTES,
-  ): Promise<RosterSlot | 'removed' | undefined> {
+  async slotOf(accessKey: Uint8Array, peer: Uint8Array = NO_BYTES): Promise<RosterSlot | Denial> {
     const hash = await this.#options.suite.hash.sha256(accessKey)
     const { slots, version } = this.log.roster
     const own = slots.filter(
       (slot) => equalBytes(slot.accessHash, hash) || (slot.isAdded && equalBytes(slot.id, peer)),
     )
-    if (own.length === 0) return undefined
-    return own.findLast((slot) => slot.until > version && !this.#hasExpired(slot)) ?? 'removed'
+    return (
+      own.findLast((slot) => slot.until > version && !this.#hasExpired(slot)) ?? this.#denialOf(own.at(-1))
+    )
+  }
+
+  #denialOf(ended: RosterSlot | undefined): Denial {
+    if (ended === undefined) return 'unknown'
+    return this.log.roster.successorOf(ended) ? 'replaced' : 'removed'
   }
 
   async #request(client: LogClient, { kind, number, payload }: DocumentFrame): Promise<void> {
@@ -177,7 +182,7 @@ export class LogServer {
     const slot = await this.slotOf(request.accessKey, client.peer?.())
     const { record } = client
     if (!this.clients.has(client)) return
-    if (typeof slot !== 'object') return this.#deny(client, slot === 'removed')
+    if (typeof slot !== 'object') return this.#deny(client, slot)
     const page = this.#page(request, slot)
     const isMember = slot.invitation === undefined
     record.slot = slot.number
@@ -287,7 +292,7 @@ export class LogServer {
       if (ended === undefined || ended.invitation !== undefined) continue
       // A member whose role changes keeps its sockets.
       other.record.slot = log.roster.find(ended.id)?.number
-      if (other.record.slot === undefined) this.#deny(other, true)
+      if (other.record.slot === undefined) this.#deny(other, this.#denialOf(ended))
       else other.save()
     }
     this.#announceChange()
@@ -372,11 +377,11 @@ export class LogServer {
     }
   }
 
-  #deny(client: LogClient, isRemoved: boolean): void {
+  #deny(client: LogClient, denial: Denial): void {
     this.#endPresence(client)
     Object.assign(client.record, { slot: undefined, isCurrent: false })
     client.save()
-    client.send(documentFrame('denied', this.log.roster.version, Uint8Array.of(isRemoved ? 1 : 0)))
+    client.send(documentFrame('denied', this.log.roster.version, Uint8Array.of(DENIALS.indexOf(denial))))
   }
 
   #endPresence({ record }: LogClient): void {

@@ -31,13 +31,17 @@ const TYPES = {
   awareness: 0x89, // Same layout as `edit`.
   // Edge to client.
   page: 0x90, // 0; a LogPage. After the last page, each new entry arrives in its own page with `isLast` set.
-  denied: 0x91, // The edge's roster version; one byte, which is 1 if the member was removed.
+  denied: 0x91, // The edge's roster version; one byte, which is an index into DENIALS.
   result: 0x92, // An index into RESULTS; the requested part, if the request was a download.
   joined: 0x93, // The number of other sockets. The new socket receives this frame too.
   left: 0x94, // The address of the socket that closed.
   voteWanted: 0x95, // The seq at which the requested checkpoint ends.
   share: 0x96, // 0; a Share. Sent only on a catalogue's socket: all shares before the first last page, and then each change.
 } as const
+
+/** Why the edge has denied a key: it is not in the roster, its slot has ended, or its membership has moved to another key. */
+export const DENIALS = ['unknown', 'removed', 'replaced'] as const
+export type Denial = (typeof DENIALS)[number]
 
 export const RESULTS = [
   'ok',

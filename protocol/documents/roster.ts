@@ -125,10 +125,14 @@ export class DocumentRoster {
     return this.active.find((slot) => equalBytes(slot.id, id))
   }
 
+  successorOf(slot: RosterSlot | undefined): RosterSlot | undefined {
+    return slot && this.slots.find(({ replaces }) => replaces?.slot === slot.number)
+  }
+
   /** Like `find`, but follows a member who has replaced its key, so that it cannot evade its removal that way. */
   follow(id: Uint8Array): RosterSlot | undefined {
     const last = this.slots.findLast((slot) => equalBytes(slot.id, id))
-    const next = last && this.slots.find(({ replaces }) => replaces?.slot === last.number)
+    const next = this.successorOf(last)
     return next ? this.follow(next.id) : this.find(id)
   }
 

@@ -50,7 +50,7 @@ it.each(['read', 'write', 'admin'] as const)(
     await document.settle([ada, next])
     expect(roster.members.map((slot) => slot.role)).toEqual(['admin', role])
     expect([bodyOf(next).toString(), bodyOf(bob).toString()]).toEqual([`${before}b`, before])
-    expect(replicaOf(bob).log.problem).toBe('removed')
+    expect(replicaOf(bob).log.problem).toBe('refused')
     expect(roster.epoch).toBe(1)
     const opened = await openEpochs(document.suite, roster, oldSlot, bob.access.self)
     expect(opened, 'the old key has no keys for the new epoch, even with help from the edge').toHaveLength(1)
