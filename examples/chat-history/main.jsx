@@ -6,7 +6,8 @@ import { connect } from 'waypost'
 import { useDocument } from 'waypost/react'
 
 const MESSAGES_MAX = 1000
-const waypost = connect('/edge', { identity: 'me' })
+// Everyone who uses this browser shares this identity. With logins, pass `{ name: user.id, secret }` instead.
+const waypost = connect('/edge', { identity: 'guest' })
 localStorage.name ??= `Guest ${Math.floor(Math.random() * 1000)}`
 
 // The password stands after the # of the link. Browsers send that part to no server.

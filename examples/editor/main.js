@@ -15,7 +15,8 @@ localStorage.password ??= crypto.randomUUID()
 history.replaceState(null, '', location.hash || `#${localStorage.password}`)
 window.onhashchange = () => location.reload()
 
-const waypost = await connect('/edge', { identity: 'me' })
+// Everyone who uses this browser shares this identity. With logins, pass `{ name: user.id, secret }` instead.
+const waypost = await connect('/edge', { identity: 'guest' })
 const notes = await openDocument(waypost, 'notes', { password: location.hash })
 
 const editor = new Editor({

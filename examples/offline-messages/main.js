@@ -11,7 +11,8 @@ function show(text) {
 }
 
 // Kept on this device, so this page has the same id tomorrow.
-const waypost = await connect('/edge', { identity: 'me' })
+// Everyone who uses this browser shares this identity. With logins, pass `{ name: user.id, secret }` instead.
+const waypost = await connect('/edge', { identity: 'guest' })
 const mail = waypost.channel('messages')
 mail.on('message', (text, { from }) => {
   show(`Friend: ${text}`)
