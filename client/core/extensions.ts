@@ -16,6 +16,8 @@ export interface Extensions extends DirectExtensions, SignOutHooks {
   readonly streamShaper?: StreamShaper
   /** `connect()` waits for this, and fails if it rejects. It must be supplied as soon as the feature is opened. */
   readonly ready?: Promise<void>
+  /** Returns true if the edge has reported that this client's identity replaced another. */
+  hasPredecessor?(): boolean
   /** Implements `room.addMedia`. Resolves to a function that stops sharing the stream. */
   addMedia?(room: Room, stream: MediaStream, to: To | undefined): Promise<() => void>
   /** Returns true while the feature has latency-sensitive traffic that does not pass through the links. */

@@ -15,6 +15,7 @@ import { SYNC_DOCUMENTS_MAX } from '../../protocol/documents/limits.ts'
 import type { ListedDocument, ListListener } from './api.ts'
 import { FOLDERS } from './device-log.ts'
 import { formatUrl, privateAccess, sharedAccess, urlAccess } from './document-access.ts'
+import { inherit, isOwn } from './inheritance.ts'
 import type { DocumentAccess } from './membership.ts'
 import { type CatalogueNote, type OpenDocuments, reportUncaught } from './open-documents.ts'
 import type { Replica } from './replica.ts'
@@ -46,13 +47,18 @@ export function syncPhases(
 interface CatalogueItem extends CatalogueNote {
   /** The days on which the document was opened, as days since 1970 in ascending order. */
   readonly days: readonly number[]
-  readonly sharedBy?: string
 }
 
 interface Contents {
   /** The documents that this identity has opened and is still a member of, by id. */
   readonly items: Map<string, CatalogueItem>
   readonly unopened: readonly ReceivedShare[]
+  /** The names of the documents that the user opens by name, by id. */
+  readonly ownNames: ReadonlyMap<string, string | undefined>
+  /** True once a device has copied the catalogue of the identity's predecessor into this one. */
+  readonly isInherited: boolean
+  /** The state of the catalogue's own sync when it was read. */
+  readonly sync: Pick<SyncedDocument, 'synced' | 'saved' | 'problem' | 'error'> | undefined
 }
 
 const SYNC_TIMEOUT_MS = 60_000
@@ -136,12 +142,12 @@ export async function syncClosedDocuments(documents: OpenDocuments): Promise<voi
   }
 }
 
-/** Syncs the catalogue, for at most `timeoutMs`, and resolves to its contents. */
+/** Syncs the catalogue, for at most `timeoutMs`, and resolves to its contents. With 0, it reads only this device's copy. */
 export async function readCatalogue(documents: OpenDocuments, timeoutMs: number): Promise<Contents> {
   const catalogue = await Catalogue.load(documents)
   const { access, replica } = catalogue
   await catalogue.mergeNotes()
-  if (!documents.host.isPersistent) return catalogue.read().finally(() => replica.close())
+  if (!documents.host.isPersistent || timeoutMs === 0) return catalogue.read().finally(() => replica.close())
   return runSync(documents, access, replica, timeoutMs, (document) => catalogue.read(document))
 }
 
@@ -189,10 +195,12 @@ class Catalogue {
   async read(document?: SyncedDocument): Promise<Contents> {
     const { host } = this.#documents
     const { doc } = this.replica
+    if (document?.synced) await inherit(this.#documents, this.replica)
     const shares = await this.inbox.read(document?.synced ?? false)
     // Origins have their own map, so that another device's concurrent note about the same document cannot overwrite them.
     const origins = doc.getMap<Omit<ReceivedShare, 'document' | 'atMs'>>('origins')
     const items = new Map([...doc.getMap<CatalogueItem>('documents')].filter(([, item]) => !item.isRemoved))
+    const ownNames = new Map([...items].filter(([, item]) => isOwn(item)).map(([id, { name }]) => [id, name]))
     const unopened = new Map<string, ReceivedShare>()
     for (const share of shares) {
       const { document: id, atMs, ...origin } = share
@@ -212,7 +220,19 @@ class Catalogue {
       if (item.seed && !stored.has(FOLDERS.seed + id)) seeds.set(FOLDERS.seed + id, item.seed)
     }
     if (seeds.size > 0) await host.storage.commit(seeds)
-    return { items, unopened: [...unopened.values()] }
+    const sync = document && {
+      synced: document.synced,
+      saved: document.saved,
+      problem: document.problem,
+      error: document.error,
+    }
+    return {
+      items,
+      unopened: [...unopened.values()],
+      ownNames,
+      isInherited: doc.getMap('flags').has('isInherited'),
+      sync,
+    }
   }
 }
 

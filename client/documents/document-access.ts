@@ -7,7 +7,7 @@ import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { deriveDocumentKey, memberKeys, passwordSeed } from '../../protocol/documents/crypto/keys.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
-import { type FeatureHost, loadFailed } from '../core/index.ts'
+import { type FeatureHost, type Identity, loadFailed } from '../core/index.ts'
 import type { DocumentAccess } from './membership.ts'
 
 const MARK = '#waypost='
@@ -47,13 +47,24 @@ export async function privateAccess(host: FeatureHost, label: string): Promise<D
 }
 
 export async function urlAccess(host: FeatureHost, { id, seed }: DocumentUrl): Promise<DocumentAccess> {
-  const { suite, self } = host
-  const own = await memberKeys(suite, await host.secret(`member ${toBase64url(id)}`), {
+  const former = await Promise.all(host.client.former.map((identity) => memberOf(host, id, identity)))
+  return {
+    id,
+    self: await memberOf(host, id),
+    former,
+    ...(seed && { invitation: await memberKeys(host.suite, seed) }),
+  }
+}
+
+/** Derives the keys that an identity has in a document. The default is this client's identity. */
+export async function memberOf(host: FeatureHost, id: Uint8Array, identity?: Identity) {
+  const { self, secret } = identity ? host.client.keysOf(identity, 'documents') : host
+  return memberKeys(host.suite, await secret(`member ${toBase64url(id)}`), {
     id: self.bytes,
     key: self.key,
-    published: async () => (await import('../users/index.ts').catch(loadFailed)).sealingKeysOf(host),
+    published: async () =>
+      (await import('../users/index.ts').catch(loadFailed)).sealingKeysOf(host, identity),
   })
-  return { id, self: own, ...(seed && { invitation: await memberKeys(suite, seed) }) }
 }
 
 export async function sharedAccess({ suite }: FeatureHost, seed: Uint8Array): Promise<DocumentAccess> {

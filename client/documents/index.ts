@@ -17,6 +17,7 @@ import {
   type Waypost,
   within,
 } from '../core/index.ts'
+import type { DocumentMover } from '../users/index.ts'
 import type { DocumentEvents, DocumentOptions, ListedDocument, ListListener, SharedDocument } from './api.ts'
 import { FOLDERS } from './device-log.ts'
 import { parseUrl, privateAccess, seedOfPassword, sharedAccess, urlAccess } from './document-access.ts'
@@ -124,7 +125,9 @@ async function findAccess(host: FeatureHost, nameOrUrl: string, { url, password 
     : url
       ? urlAccess(host, url)
       : privateAccess(host, `name ${nameOrUrl}`))
-  return { access, seed }
+  if (seed || url || !host.client.hasPredecessor()) return { access, seed }
+  const { inheritedAccess } = await import('./replacement.ts').catch(loadFailed)
+  return { access: await inheritedAccess(OpenDocuments.of(host), nameOrUrl, access), seed }
 }
 
 /** Loads a document from this device. The returned `note` function records it in the catalogue. */
@@ -220,6 +223,15 @@ export async function dismissDocument(
     (await import('./shares.ts').catch(loadFailed)).deleteShare(OpenDocuments.of(host), toBase64url(id)),
   )
 }
+
+/**
+ * Moves the user's documents to a new identity. Do not call it yourself, but pass it to `replaceIdentity`.
+ *
+ * @example
+ * await replaceIdentity(waypost, { secret, documents: moveDocuments })
+ */
+export const moveDocuments: DocumentMover = async (waypost, next) =>
+  (await import('./replacement.ts').catch(loadFailed)).moveAll(waypost, next)
 
 /** Schedules the background sync, unless it is already scheduled or running. */
 function syncLater(documents: OpenDocuments, delayMs = FIRST_SYNC_MS): void {

@@ -78,6 +78,7 @@ export interface CatalogueNote {
   readonly openedAtMs: number
   /** True once a device has learned that the identity is no longer a member. */
   readonly isRemoved?: boolean
+  readonly sharedBy?: string
 }
 
 const byHost = new WeakMap<FeatureHost, OpenDocuments>()
@@ -138,7 +139,7 @@ export class OpenDocuments {
    * Stores a note that the document was opened, which is merged into the catalogue later. This needs neither
    * the network nor a lock.
    */
-  note({ id }: DocumentAccess, note: Partial<CatalogueNote>): void {
+  note({ id }: Pick<DocumentAccess, 'id'>, note: Partial<CatalogueNote>): void {
     const idText = toBase64url(id)
     const rows = new Map<string, Uint8Array>()
     rows.set(`${FOLDERS.opened}${idText}/${Math.floor(Date.now() / DAY_MS)}`, encodeCbor([note], 'note'))

@@ -10,6 +10,8 @@ import { request } from './requests.ts'
 export { type PasskeyOptions, passkeySecret } from './passkey.ts'
 export { createRecoveryPhrase, recoveryPhraseSecret } from './recovery-phrase.ts'
 
+export { type ReplaceOptions, replaceIdentity } from './replacement.ts'
+
 export interface User {
   readonly userId: string
   /** The id of the user's identity, which is the same on all of their devices. */

@@ -1,9 +1,15 @@
 // The users feature as other features see it. api.ts has the functions for applications.
 
-import { type FeatureHost, hostOf, type Waypost } from '../core/index.ts'
+import { type FeatureHost, hostOf, type OpenIdentity, type Waypost } from '../core/index.ts'
 import { Users } from './users.ts'
 
 export type { Users }
+
+/** Moves the documents to the next identity. `finish` is called with a client of that identity, once the directory has accepted it. */
+export type DocumentMover = (
+  waypost: Waypost,
+  next: OpenIdentity,
+) => Promise<{ readonly lost: string[]; finish(successor: Waypost): Promise<void> }>
 
 const opened = new WeakMap<FeatureHost, Users>()
 

@@ -9,15 +9,16 @@ import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { isKeyOf } from '../../protocol/core/identity/keys.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { PUBLISHED_KEYS, type UserRecord } from '../../protocol/users/directory.ts'
-import { type EdgeAccess, type FeatureHost, hostOf } from '../core/index.ts'
+import { type EdgeAccess, type FeatureHost, hostOf, type Identity } from '../core/index.ts'
 import { request } from './requests.ts'
 
 const CONTEXT = utf8('waypost/1 user sealing key')
 
 export type UserKeys = UserRecord & t.Infer<typeof PUBLISHED_KEYS>
 
-export async function sealingKeysOf({ suite, waypost }: FeatureHost) {
-  return suite.kem.keyPair(await hostOf(waypost, 'users').secret('sealing'))
+export async function sealingKeysOf({ suite, waypost, client }: FeatureHost, identity?: Identity) {
+  const { secret } = identity ? client.keysOf(identity, 'users') : hostOf(waypost, 'users')
+  return suite.kem.keyPair(await secret('sealing'))
 }
 
 /** Resolves to what this identity publishes, in base64url. */

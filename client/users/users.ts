@@ -70,6 +70,7 @@ export class Users {
     this.ready.catch(() => {}) // `connect()` reports the error.
     host.extend({
       ready: this.ready,
+      hasPredecessor: () => Boolean(this.#user?.previousIds.length),
       leave: async () => this.#user && this.removeDevice(await this.deviceId()),
     })
     host.signal.addEventListener('abort', () => this.#retries.forEach(clearTimeout))

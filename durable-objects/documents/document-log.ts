@@ -13,8 +13,17 @@ import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
-import { DOCUMENT_HEADERS, documentFrame, parseDocumentFrame, parseRead } from '../../protocol/documents/frames.ts'
-import { DOCUMENT_BYTES_MAX, DOCUMENT_CHECKPOINT_ENTRIES, DOCUMENT_IDLE_MS } from '../../protocol/documents/limits.ts'
+import {
+  DOCUMENT_HEADERS,
+  documentFrame,
+  parseDocumentFrame,
+  parseRead,
+} from '../../protocol/documents/frames.ts'
+import {
+  DOCUMENT_BYTES_MAX,
+  DOCUMENT_CHECKPOINT_ENTRIES,
+  DOCUMENT_IDLE_MS,
+} from '../../protocol/documents/limits.ts'
 import { mayAddShare, SHARE, type Share, shareKey } from '../../protocol/documents/shares.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'

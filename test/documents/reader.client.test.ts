@@ -6,10 +6,13 @@ import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, it } from 'vitest'
+import * as Y from 'yjs'
+import { hostOf } from '../../client/core/index.ts'
 import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
+import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import { openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
-import { body, saved, shows, synced, text } from './helpers.ts'
+import { accessOf, body, saved, shows, synced, text } from './helpers.ts'
 import { downloadByUrl } from './reader/main.ts'
 import { type Entry, type StoredDocument, verifiedUpdates } from './reader/verify.ts'
 
@@ -82,4 +85,17 @@ it('the independent reader joins by invitation, reads across a key rotation, and
   expect(reading({ blobs: new Map([...blobs].map(([hash, blob]) => [hash, blob.subarray(1)])) })).toThrow(
     'wrong hash',
   )
+})
+
+it('the independent reader follows a writer who has replaced its key', { tags: ['slow'] }, async () => {
+  await edge.restart({})
+  const ada = await openDocument(await openClient(edge.url), 'notes')
+  const [old, next] = [await openClient(edge.url), await openClient(edge.url)]
+  await append(await openDocument(old, await ada.members.invite('write')), 'old')
+  const access = { ...(await accessOf(next, ada.url)), former: [(await accessOf(old, ada.url)).self] }
+  const documents = OpenDocuments.of(hostOf(next, 'documents'))
+  const moved = await documents.connect(access, await documents.load(access, { doc: new Y.Doc(), schema: 0 }))
+  body(moved).insert(3, ', new')
+  await expect.poll(() => moved.saved).toBe('edge')
+  expect(await runReader(await ada.members.invite('read'))).toMatchObject({ roster: 7, body: 'old, new' })
 })

@@ -81,6 +81,9 @@ it('asks for the secret again after a wrong one, but never gives an enrolled ide
   expect(phone.id).toBe(id)
   await phone.close()
   const identity = { name: ada, secret: () => Promise.reject(new Error('must not be called')) }
-  for (let attempt = 0; attempt < 2; attempt++)
-    expect(await closeCodeOf(await openUser(edge.url, bob, 2, { identity }))).toBe('identity-conflict')
+  for (let attempt = 0; attempt < 2; attempt++) {
+    const intruder = await openUser(edge.url, bob, 2, { identity })
+    await expect(listDevices(intruder)).rejects.toThrow('another user')
+    await intruder.close()
+  }
 })

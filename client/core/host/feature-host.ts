@@ -103,6 +103,8 @@ export interface ClientControl {
   readonly replace: ConnectOptions['replace']
   /** The identities that this client's identity has replaced on this device. */
   readonly former: readonly Identity[]
+  /** Returns true if the identity has replaced another, on this device or on any other. */
+  hasPredecessor(): boolean
   /** Undefined unless the identity is persistent. */
   readonly replaceIdentity: IdentityLifecycle['replace'] | undefined
   /** Returns the keys that a feature's host would have with another identity. */

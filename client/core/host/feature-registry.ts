@@ -290,6 +290,8 @@ function clientControl(client: WaypostClient): FeatureHost['client'] {
     hasToken: client.parts.tokens !== undefined,
     replace: client.parts.replace,
     former: client.parts.former ?? [],
+    hasPredecessor: () =>
+      Boolean(client.parts.former?.length || client.features?.extensions.hasPredecessor?.()),
     replaceIdentity: client.parts.lifecycle?.replace,
     keysOf: (identity, feature) => featureKeys(client, identity, feature),
     connectAs: (identity, replace) =>

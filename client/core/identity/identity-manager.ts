@@ -3,24 +3,51 @@
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
+import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { Subtle, SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { FEATURE_KEY_LABEL, identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
 import { type BackupProblem, makeBackup, openBackup } from '../../../protocol/core/identity/storage/backup.ts'
-import { newSecrets, type OpenProblem, openSecrets, type Secrets, sealSecrets } from '../../../protocol/core/identity/storage/identity-record.ts'
-import { IDENTITY_NAME_LENGTH_MAX, PASSPHRASE_LENGTH_MAX } from '../../../protocol/core/identity/storage/limits.ts'
+import {
+  newSecrets,
+  type OpenProblem,
+  openSecrets,
+  type Secrets,
+  sealSecrets,
+} from '../../../protocol/core/identity/storage/identity-record.ts'
+import {
+  IDENTITY_NAME_LENGTH_MAX,
+  PASSPHRASE_LENGTH_MAX,
+} from '../../../protocol/core/identity/storage/limits.ts'
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
-import type { Identities, PersistentIdentity, IdentitySecret, SignOutOptions } from '../api.ts'
+import type { Identities, IdentitySecret, PersistentIdentity, SignOutOptions } from '../api.ts'
 import { checkOptions } from '../base/options.ts'
 import type { IdentityChoice } from '../base/types.ts'
 import { type Database, type Device, encryptedStorage, type StoredIdentity } from './encrypted-storage.ts'
-import { type OpenIdentity, openSuite, type IdentityLifecycle, type ManagedClient, withSession } from './identity.ts'
+import {
+  type IdentityLifecycle,
+  type ManagedClient,
+  type OpenIdentity,
+  openSuite,
+  withSession,
+} from './identity.ts'
+import {
+  ATTEMPTED,
+  announce,
+  attemptAtEdge,
+  awaitSent,
+  FORMER,
+  leftovers,
+  OUTDATED,
+  replaced,
+  signedOut,
+  successorStorage,
+  watchEnd,
+} from './identity-lifecycle.ts'
 import { rootFromSecret } from './identity-secret.ts'
 import { browserDevice } from './indexeddb.ts'
 import { PassStore } from './pass-store.ts'
 import { nodeDevice } from './sqlite.ts'
-import { NO_BYTES } from '../../../protocol/core/base/units.ts'
-import { ATTEMPTED, announce, attemptAtEdge, awaitSent, FORMER, leftovers, OUTDATED, replaced, signedOut, successorStorage, watchEnd } from './identity-lifecycle.ts'
 import type { Storage } from './storage.ts'
 
 function checkChosen(what: string, choice: IdentityChoice): Exclude<IdentityChoice, string> {

@@ -1,16 +1,16 @@
 // The identity of this client: its key, its peer id (a hash of the key), and the id of this connection.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { SIZES, type SigningKey, type Suite } from '../../../protocol/core/crypto/suite.ts'
 import { nativeSuite } from '../../../protocol/core/crypto/webcrypto.ts'
 import { identityFromSeed, type Identity as Peer, sessionOf } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { SESSION_BYTES } from '../../../protocol/core/wire/frame-registry.ts'
+import type { IdentitySecret, SignOutOptions } from '../api.ts'
 import type { PassStore } from './pass-store.ts'
 import type { Storage } from './storage.ts'
-import type { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { IdentitySecret, SignOutOptions } from '../api.ts'
 
 let chosen: Promise<Suite> | undefined
 

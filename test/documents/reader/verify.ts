@@ -12,6 +12,7 @@ export const KIND = {
   remove: 6,
   leave: 7,
   add: 8,
+  replace: 9,
 }
 const ROLE = { read: 0, write: 1, admin: 2 }
 const RECORD_BYTES = 32 + 1952 + 1216 + 32
@@ -22,7 +23,7 @@ export function parseEntry(id: Buffer, bytes: Buffer) {
   const [signature, content] = [outer.take(outer.number(2)), outer.take()]
   const { number, take } = fieldsOf(content)
   const [format, kind, , version, signer] = [number(1), number(1), number(2), number(2), number(2)]
-  check(format === 1 && kind <= KIND.leave, 'an entry has an unknown format or kind')
+  check(format === 1 && kind <= KIND.replace, 'an entry has an unknown format or kind')
   return { signature, hash: sha256(id, content), kind, version, signer, previous: take(32), body: take() }
 }
 
@@ -127,6 +128,15 @@ export class Roster {
       check(
         isSigned(member.key, 'waypost/1 document join', join(previous, record), take()),
         'a join entry has an invalid proof',
+      )
+    } else if (kind === KIND.replace) {
+      const record = take(RECORD_BYTES)
+      check(!present().some(({ id }) => id.equals(record.subarray(0, 32))), 'a new key is already a member')
+      signer.until = index
+      const member = Object.assign(this.#add(index, signer.role, record), { envelope: take(ENVELOPE_BYTES) })
+      check(
+        isSigned(member.key, 'waypost/1 document replace', join(previous, record), take()),
+        'a replace entry has an invalid proof',
       )
     } else if (kind === KIND.add) {
       const [role, record] = [number(1), take(RECORD_BYTES)]

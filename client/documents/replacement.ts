@@ -1,0 +1,113 @@
+// Keeps a user's documents when the user's identity is replaced.
+//
+// To move a document, we open it with the new keys and with the old ones as `former`, which makes log-sync.ts append a `replace` entry. The
+// document keeps its id, which the new identity cannot derive from the name. So a replaced identity finds its names in the catalogue.
+
+import * as Y from 'yjs'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { hostOf, type OpenIdentity, type Waypost, within } from '../core/index.ts'
+import { usersOf } from '../users/index.ts'
+import { readCatalogue } from './catalogue.ts'
+import { formatUrl, memberOf, urlAccess } from './document-access.ts'
+import type { DocumentAccess } from './membership.ts'
+import { OpenDocuments } from './open-documents.ts'
+
+/** The timeout for each document, and for each sync of a catalogue. */
+const STEP_TIMEOUT_MS = 30_000
+/** How long a device's first `openDocument` waits for the inherited names. */
+const NAMES_WAIT_MS = 10_000
+const PARALLEL_DOCUMENTS = 8
+
+const idOf = (name: string) => fromBase64url(name) ?? NO_BYTES
+
+const notSynced = (cause?: WaypostError) =>
+  cause ?? new WaypostError('edge-unreachable', "the user's list of documents could not be synced")
+
+export async function moveAll(waypost: Waypost, next: OpenIdentity) {
+  const documents = OpenDocuments.of(hostOf(waypost, 'documents'))
+  const { items, unopened, sync } = await readCatalogue(documents, STEP_TIMEOUT_MS)
+  // A thief may have taken the catalogue itself. We then go on with this device's copy.
+  if (!sync?.synced && sync?.problem === undefined) throw notSynced()
+  const queue = [...items]
+    .filter(([, { seed }]) => seed === undefined)
+    .map(([name, { schema }]) => ({ name, schema }))
+  queue.push(...unopened.map(({ document }) => ({ name: document, schema: 0 })))
+  const lost = new Set<string>()
+  const work = async () => {
+    for (let item = queue.pop(); item !== undefined; item = queue.pop())
+      if (!(await move(documents, idOf(item.name), item.schema, next))) lost.add(item.name)
+  }
+  // After a failure, the other workers finish their current document, so that nothing moves once the call has rejected.
+  const workers = Array.from({ length: PARALLEL_DOCUMENTS }, () => work().finally(() => queue.splice(0)))
+  await Promise.allSettled(workers)
+  await Promise.all(workers)
+  // Shares are addressed to the old identity, so they become items of the catalogue.
+  for (const { document, atMs, ...origin } of unopened)
+    if (!lost.has(document))
+      documents.note({ id: idOf(document) }, { ...origin, schema: 0, bytes: 0, openedAtMs: atMs })
+  const finish = async (successor: Waypost) => {
+    const inheriting = OpenDocuments.of(hostOf(successor, 'documents'))
+    await readCatalogue(inheriting, STEP_TIMEOUT_MS)
+    const { sync, isInherited } = await readCatalogue(inheriting, STEP_TIMEOUT_MS)
+    if (!isInherited || sync?.saved !== 'edge') throw notSynced(sync?.error)
+  }
+  return { lost: [...lost].map((name) => formatUrl({ id: idOf(name) })), finish }
+}
+
+/** Resolves to false if the document refuses the move. Rejects if the edge is the obstacle. */
+async function move(
+  documents: OpenDocuments,
+  id: Uint8Array,
+  schema: number,
+  next: OpenIdentity,
+): Promise<boolean> {
+  const { host } = documents
+  const former = await Promise.all((next.former ?? []).map((identity) => memberOf(host, id, identity)))
+  const self = await memberOf(host, id, next.identity)
+  const replica = await documents.load({ id, self, former }, { doc: new Y.Doc(), schema })
+  const { membership, log } = replica
+  const { roster } = membership
+  const { promise, resolve, reject } = Promise.withResolvers<boolean>()
+  replica.onChange = () => {
+    const hasMoved = membership.slot !== undefined && !former.some((keys) => roster.find(keys.id))
+    if (hasMoved && !(membership.slot?.role === 'admin' && roster.needsNewKeys)) resolve(true)
+    else if (log.problem === 'quota') reject(new WaypostError('quota', 'a quota of the edge is used up'))
+    else if (['removed', 'refused', 'unverified', 'over-quota', 'internal'].includes(log.problem ?? ''))
+      resolve(false)
+  }
+  try {
+    log.connect()
+    return await within(
+      'moving a document',
+      { closed: host.signal, timeoutMs: STEP_TIMEOUT_MS },
+      () => promise,
+    )
+  } finally {
+    if (log.problem === 'removed') documents.note({ id }, { isRemoved: true })
+    await replica.close()
+  }
+}
+
+/** Returns the document that a predecessor of this identity had under this name, or else `own`. */
+export async function inheritedAccess(
+  documents: OpenDocuments,
+  name: string,
+  own: DocumentAccess,
+): Promise<DocumentAccess> {
+  const { host } = documents
+  const knownKey = `names/${host.self.id}`
+  const isKnown = (await host.storage.get(knownKey)) !== undefined
+  const { ownNames, sync, isInherited } = await readCatalogue(documents, isKnown ? 0 : NAMES_WAIT_MS)
+  if (!isKnown) {
+    // Deriving the id without the inherited names would show the user an empty document in place of the real one.
+    const isExpected = (await usersOf(host.waypost).enrolment())?.note !== undefined
+    if (!sync?.synced || (isExpected && !isInherited)) throw notSynced(sync?.error)
+    await host.storage.commit(new Map([[knownKey, Uint8Array.of(1)]]))
+  }
+  const [id] = [...ownNames.keys()]
+    .filter((id) => ownNames.get(id) === name && id !== toBase64url(own.id))
+    .sort()
+  return id === undefined ? own : urlAccess(host, { id: idOf(id) })
+}

@@ -1,0 +1,60 @@
+// Replaces a user's identity. The documents move first and the directory changes last, so the old identity keeps working until the last
+// step, and an interrupted replacement can simply be repeated. See docs/decisions/0047-identity-secrets.md.
+
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { orAborted } from '../../protocol/core/base/promises.ts'
+import { checkOptions, hostOf, type IdentitySecret, type PeerId, type Waypost } from '../core/index.ts'
+import { type DocumentMover, usersOf } from './index.ts'
+
+export interface ReplaceOptions {
+  /** Returns the new secret. From now on, `identity.secret` must return the same on the user's other devices. */
+  readonly secret: IdentitySecret
+  /** `moveDocuments` from `waypost/documents`, or `false` to leave the user's documents behind. */
+  readonly documents: DocumentMover | false
+}
+
+/**
+ * Replaces the user's identity with one from a new secret, and makes the old keys worthless. The client then closes with
+ * `identity-replaced`, and the next `connect()` has the new identity. If the call fails, repeat it.
+ *
+ * @returns the new id, and the URLs of the documents that could not be moved.
+ * @example
+ * const { lost } = await replaceIdentity(waypost, { secret: () => fetch('/api/new-secret'), documents: moveDocuments })
+ */
+export async function replaceIdentity(
+  waypost: Waypost,
+  options: ReplaceOptions,
+): Promise<{ id: PeerId; lost: string[] }> {
+  checkOptions('replaceIdentity', options, ['secret', 'documents'])
+  if (typeof options?.secret !== 'function') throw new TypeError('replaceIdentity: secret must be a function')
+  const { secret, documents } = options
+  if (typeof documents !== 'function' && documents !== false)
+    throw new TypeError(
+      "replaceIdentity: documents must be `moveDocuments` from 'waypost/documents', or false",
+    )
+  const { client, signal, onClose } = hostOf(waypost, 'users')
+  signal.throwIfAborted()
+  if (client.replaceIdentity === undefined || (await usersOf(waypost).enrolment()) === undefined)
+    throw new WaypostError(
+      'not-allowed',
+      'only a user who has connected to a closed edge can replace an identity',
+    )
+  const replacing = client.replaceIdentity(
+    () => orAborted(Promise.resolve(secret()), signal),
+    async (next) => {
+      const moved = documents ? await documents(waypost, next) : undefined
+      // The note tells the user's new devices to wait for the list of the moved documents.
+      const successor = await client.connectAs(next, {
+        identity: true,
+        ...(moved && { note: Uint8Array.of(1) }),
+      })
+      await Promise.resolve(moved?.finish(successor)).finally(() => successor.close())
+      return { id: next.identity.id, lost: moved?.lost ?? [] }
+    },
+  )
+  // The edge closes this client during the last step. The application must not hear of that, and leave the page, before we have finished.
+  onClose(() => Promise.allSettled([replacing]))
+  const result = await replacing
+  void client.close(new WaypostError('identity-replaced', 'this identity has been replaced'))
+  return result
+}
