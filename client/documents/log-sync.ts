@@ -310,8 +310,7 @@ export class LogSync {
   async #takeOver(connection: LogConnection, page: LogPage, entry: LogEntry): Promise<never> {
     await this.#uploadRoster(connection, page.version)
     const result = await connection.append(entry)
-    if (result === 'quota' || result === 'over-quota') throw new SyncFailure(result)
-    throw new SyncFailure(result === 'not-allowed' ? 'refused' : undefined)
+    throw new SyncFailure(result === 'not-allowed' ? 'refused' : result && PROBLEMS[result])
   }
 
   async #denied(connection: LogConnection, { number: version, payload }: DocumentFrame): Promise<void> {

@@ -74,7 +74,7 @@ async function move(
     const hasMoved = membership.slot !== undefined && !former.some((keys) => roster.find(keys.id))
     if (hasMoved && !(membership.slot?.role === 'admin' && roster.needsNewKeys)) resolve(true)
     else if (log.problem === 'quota') reject(new WaypostError('quota', 'a quota of the edge is used up'))
-    else if (['removed', 'refused', 'unverified', 'over-quota', 'internal'].includes(log.problem ?? ''))
+    else if (['removed', 'refused', 'unverified', 'too-large', 'internal'].includes(log.problem ?? ''))
       resolve(false)
   }
   try {

@@ -145,7 +145,11 @@ export class SyncedDocument {
     const { promise, resolve } = Promise.withResolvers<void>()
     const stop = this.on('status', () => condition() && resolve())
     if (condition()) resolve()
-    await this.#within(what, () => promise, limits).finally(stop)
+    await within(
+      what,
+      limitsOf(what, limits, this.#host, () => this.#replica),
+      () => promise,
+    ).finally(stop)
   }
 
   /** Calls `detached` at the moment from which edits are no longer saved. */

@@ -19,7 +19,7 @@ export const ATTEMPTED = 'identity/attempted/'
 export const OUTDATED = 'identity/outdated/'
 
 /** The data that belongs to the user rather than to one key: documents, blocked peers, and the keys of other users. */
-const LASTING = /^(identity|blocked|documents|users\/[^/]+\/(userId|peer))\//
+const LASTING = /^(identity|connections|blocked|documents|users\/[^/]+\/(userId|peer))\//
 const folderOf = (id: string) => `key ${id}/`
 
 /** Returns the storage of a key that has replaced another. */

@@ -23,8 +23,10 @@ import type { StorageCrypto } from '../../../protocol/core/identity/storage/pass
 import type { Identities, IdentitySecret, PersistentIdentity, SignOutOptions } from '../api.ts'
 import { checkOptions } from '../base/options.ts'
 import type { IdentityChoice } from '../base/types.ts'
+import { withDeviceSession } from './device-session.ts'
 import { type Database, type Device, encryptedStorage, type StoredIdentity } from './encrypted-storage.ts'
 import {
+  type Identity,
   type IdentityLifecycle,
   type ManagedClient,
   type OpenIdentity,
@@ -133,7 +135,7 @@ export async function openPersistentIdentity(
   try {
     const unlocked = await unlockOrCreate(place, database, secret, signal)
     const { id, secrets, storage } = unlocked
-    const opened = await withKeys(place, storage, secrets.root, await rootsIn(storage, FORMER))
+    const opened = await withKeys(place, storage, secrets, await rootsIn(storage, FORMER))
     wipe(secrets)
     const { ended, stop } = watchEnd(place.device, name, id)
     const release = async (reason?: WaypostError) => {
@@ -215,17 +217,26 @@ const rootsIn = async (storage: Storage, folder: string) =>
 async function withKeys(
   { cryptography: { suite } }: Place,
   whole: Storage,
-  root: Uint8Array,
+  secrets: Secrets,
   formerRoots: Uint8Array[],
 ) {
-  const identityOf = async (root: Uint8Array) => ({
-    ...(await withSession(suite, await identityFromRoot(suite, root))),
+  const withFeatureKey = async (identity: Identity, root: Uint8Array) => ({
+    ...identity,
     featureKey: await suite.hash.hmac(root, FEATURE_KEY_LABEL),
   })
-  const identity = await identityOf(root)
-  const former = (await Promise.all(formerRoots.map(identityOf))).filter(({ id }) => id !== identity.id)
+  const identity = await withFeatureKey(await withDeviceSession(suite, secrets, whole), secrets.root)
+  const former = await Promise.all(
+    formerRoots.map(async (root) =>
+      withFeatureKey(await withSession(suite, await identityFromRoot(suite, root)), root),
+    ),
+  )
   const storage = formerRoots.length === 0 ? whole : successorStorage(whole, identity.id)
-  return { identity, former, storage, passes: new PassStore(storage) }
+  return {
+    identity,
+    former: former.filter(({ id }) => id !== identity.id),
+    storage,
+    passes: new PassStore(storage),
+  }
 }
 
 /** The old root is stored before it is overwritten, so a crash between the two steps loses nothing. */
@@ -241,7 +252,7 @@ async function exchangeRoot(
   for (const [key, attempted] of await old.storage.list(ATTEMPTED))
     if (key !== ATTEMPTED + id) changes.set(key.replace(ATTEMPTED, FORMER), attempted)
   await old.storage.commit(changes.set(FORMER + old.id, old.secrets.root).set(OUTDATED + id, undefined))
-  await add(place, database, { root, store: old.secrets.store }, true)
+  await add(place, database, { ...old.secrets, root, isOriginal: false }, true)
   announce(place.device, place.name, id)
 }
 
@@ -262,7 +273,10 @@ function replace<Result>(
         hint: 'Raise the `version` of `createIdentitySecret`, or create a new passkey or recovery phrase.',
       })
     // An interrupted attempt may have moved documents to the identity of yet another secret.
-    const keys = await withKeys(place, storage, root, [...used, ...(await rootsIn(storage, ATTEMPTED))])
+    const keys = await withKeys(place, storage, { ...old.secrets, root, isOriginal: false }, [
+      ...used,
+      ...(await rootsIn(storage, ATTEMPTED)),
+    ])
     await storage.commit(new Map([[ATTEMPTED + keys.identity.id, root]]))
     const next = { ...keys, release: async () => {} }
     successors.add(next)
