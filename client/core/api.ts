@@ -110,6 +110,8 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
   readonly iceServers?: RTCIceServer[]
   /** Returns the `traceparent` of the application's own trace (W3C Trace Context). The edge adds its spans to that trace. */
   traceparent?(): string | undefined
+  /** Logs changes of the edge, rooms and links, and background failures, to the console or to this function. It logs no secrets or messages. */
+  readonly debug?: boolean | ((line: string) => void)
 }
 
 export interface Waypost extends Closable {

@@ -77,7 +77,8 @@ export { Channels } from './channels/channels.ts'
 export { whenHandled } from './channels/messages.ts'
 
 // Cryptography, proof of work, and the URLs and error responses of edges.
-export { edgeErrorOf, edgeUrl, readEdgeError } from './edge/edge-info.ts'
+export { edgeErrorOf, edgeUrl, readEdgeError, responseError } from './edge/edge-info.ts'
+export { refusalError } from './edge/socket-error.ts'
 export { solve, solveChallenge } from './edge/proof-of-work.ts'
 export { openSuite } from './identity/identity.ts'
 

@@ -153,5 +153,7 @@ function tooLarge(what: string): WaypostError {
 }
 
 function inconsistent(what: string): WaypostError {
-  return new WaypostError('unsupported', `a block of this CID is ${what}`)
+  return new WaypostError('unsupported', `a block of this CID is ${what}`, {
+    hint: 'The DHT reads only raw blocks and UnixFS files.',
+  })
 }

@@ -282,7 +282,12 @@ function refused({ reason, retryAfterMs }: Extract<DhtAnswer, { kind: 'refused' 
     ...(retryAfterMs > 0 && { retryAfterMs }),
     ...(reason === 'expired' && { hint: EXPIRED_HINT }),
   }
-  const code = reason === 'quota' ? reason : 'not-allowed'
+  const code =
+    reason === 'quota' || reason === 'rate-limited'
+      ? reason
+      : isTemporary(reason)
+        ? 'edge-unreachable'
+        : 'not-allowed'
   return { kind: 'refused', error: new WaypostError(code, `the DHT refused the request: ${reason}`, options) }
 }
 

@@ -135,5 +135,8 @@ function decoded(block: Uint8Array) {
 }
 
 function unsupported(what: string, cause?: unknown): WaypostError {
-  return new WaypostError('unsupported', `a block of this CID is ${what}`, { cause })
+  return new WaypostError('unsupported', `a block of this CID is ${what}`, {
+    cause,
+    hint: 'The DHT reads only raw blocks and UnixFS files.',
+  })
 }

@@ -12,6 +12,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DAY_MS, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { parseDocumentFrame, SYNC_ITEM_BYTES } from '../../protocol/documents/frames.ts'
 import { SYNC_DOCUMENTS_MAX } from '../../protocol/documents/limits.ts'
+import { responseError } from '../core/index.ts'
 import type { ListedDocument, ListListener } from './api.ts'
 import { FOLDERS } from './device-log.ts'
 import { formatUrl, privateAccess, sharedAccess, urlAccess } from './document-access.ts'
@@ -249,8 +250,7 @@ async function findChanged({ host, edge }: OpenDocuments, names: string[]): Prom
   })
   const body = concat(await Promise.all(requests))
   const response = await edge.fetch('v1/documents/sync', { method: 'POST', body, signal: host.signal })
-  if (response.status === 403) throw new WaypostError('not-allowed', 'the edge refused to sync documents')
-  if (!response.ok) throw new Error(`the edge answered the sync request with status ${response.status}`)
+  if (!response.ok) throw responseError(edge.url, response.status, await response.text())
   return response.json()
 }
 

@@ -309,8 +309,9 @@ export function limitsOf(
 ) {
   const late = () => {
     const cause = replica()?.log.cause
-    const options = cause instanceof Error ? { cause, hint: cause.message } : {}
-    return new WaypostError('timeout', `${what} did not finish in ${timeoutMs} ms`, options)
+    const why = cause instanceof Error ? `: ${cause.message}` : ''
+    const options = cause instanceof WaypostError ? { cause, hint: cause.hint } : { cause }
+    return new WaypostError('timeout', `${what} did not finish in ${timeoutMs} ms${why}`, options)
   }
   return { timeoutMs, signal, closed: host.signal, late }
 }

@@ -17,7 +17,7 @@ import {
 } from '../../protocol/mail/frames.ts'
 import { MAIL_DEVICES_MAX, MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
 import { type DeviceAddress, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
-import { type EdgeAccess, type EdgeRequest, edgeErrorOf } from '../core/index.ts'
+import { type EdgeAccess, type EdgeRequest, edgeErrorOf, refusalError } from '../core/index.ts'
 
 /**
  * Maximum size of an HTTP response. The largest valid one, a prekey bundle, is 11 KiB. A larger response is
@@ -164,11 +164,10 @@ export class MailboxApi {
       const text = new TextDecoder().decode(bytes)
       // This throws if a captive portal responds with HTML.
       const body = text === '' ? {} : ((JSON.parse(text) ?? {}) as Answer['body'])
-      const answer = { status: response.status, body }
-      const { code, message } = edgeErrorOf(answer?.body)
-      if (isDenial(code) || code === 'network-denied')
-        this.#denied(new WaypostError('not-allowed', String(message)))
-      return answer
+      const { code, message } = edgeErrorOf(body)
+      if (isDenial(code) || code?.endsWith('-denied'))
+        this.#denied(refusalError('not-allowed', String(message)))
+      return { status: response.status, body }
     } catch (error) {
       if (error instanceof WaypostError && error.code === 'not-allowed') this.#denied(error)
       return undefined // Callers retry, and `status().online` shows the outage.

@@ -287,7 +287,7 @@ export class MessageSender {
     if (!this.#sending.has(id)) return
     if ('via' in outcome) return this.mailed(id)
     const { code, message, hint } = outcome
-    this.#mailFailed(id, new WaypostError(code, message.replace(`. ${hint}`, ''), { hint }))
+    this.#mailFailed(id, new WaypostError(code, message, { hint }))
   }
 
   close(): void {

@@ -3,7 +3,15 @@
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
-import { type EdgeAccess, type EdgeRequest, hostOf, readEdgeError, type Waypost } from '../core/index.ts'
+import {
+  type EdgeAccess,
+  type EdgeRequest,
+  hostOf,
+  readEdgeError,
+  refusalError,
+  responseError,
+  type Waypost,
+} from '../core/index.ts'
 import { usersOf } from '../users/index.ts'
 
 /** A new mailbox can take a few seconds to open, so requests to it are retried. */
@@ -96,17 +104,12 @@ async function mailboxOf(waypost: Waypost, caller: string) {
 
 async function request(edge: EdgeAccess, path: string, init?: EdgeRequest): Promise<Response> {
   for (let tries = 1; ; tries++) {
-    const response = await edge.fetch(path, init).catch((cause) => {
-      throw new WaypostError('edge-unreachable', `${edge.url.origin} does not answer`, { cause })
-    })
+    const response = await edge.fetch(path, init)
     if (response.ok) return response
-    // A proxy may respond with HTML instead of JSON, in which case the error only names the status.
-    const { code, message = `status ${response.status}` } = await readEdgeError(response)
-    if (code === 'quota') throw new WaypostError(code, message)
-    if (code !== 'no-such-mailbox' || tries === OPENING_TRIES) {
-      const isFinal = (response.status < 500 && response.status !== 429) || code === 'push-off'
-      throw new WaypostError(isFinal ? 'not-allowed' : 'edge-unreachable', `${edge.url.origin}: ${message}`)
-    }
+    const { code, message = '' } = await readEdgeError(response)
+    if (code === 'push-off') throw refusalError('not-allowed', message)
+    if (code !== 'no-such-mailbox' || tries === OPENING_TRIES)
+      throw responseError(edge.url, response.status, await response.text())
     await sleep(OPENING_WAIT_MS)
   }
 }

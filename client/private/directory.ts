@@ -9,7 +9,7 @@ import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type HopKey, readHopRecord } from '../../protocol/private/crypto/hop-record.ts'
 import { type HopList, hopsIn, LAYERS, type ListedHop } from '../../protocol/private/directory.ts'
 import { LAYER_HOPS_MAX, POLL_TICKS, WARM_UP_TICKS } from '../../protocol/private/limits.ts'
-import { type FeatureHost, nowMs, setAlarm, type Time, watchClock } from '../core/index.ts'
+import { type FeatureHost, nowMs, refusalError, setAlarm, type Time, watchClock } from '../core/index.ts'
 
 export interface KeyedHop extends ListedHop {
   readonly keys: readonly HopKey[]
@@ -184,8 +184,5 @@ export async function requestEdge<Answer>(
   const answer = await response.json()
   if (response.ok) return answer
   const code = ERROR_CODES[response.status] ?? 'edge-unreachable'
-  throw new WaypostError(
-    code,
-    `private routes: the edge answered ${response.status}: ${answer?.error?.message}`,
-  )
+  throw refusalError(code, `private routes: the edge answered ${response.status}: ${answer?.error?.message}`)
 }

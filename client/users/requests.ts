@@ -1,7 +1,7 @@
 // Sends requests to the routes of the users feature, and converts their failures into errors for the application.
 
 import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
-import { type EdgeAccess, type EdgeRequest, readEdgeError } from '../core/index.ts'
+import { type EdgeAccess, type EdgeRequest, readEdgeError, responseError } from '../core/index.ts'
 
 const REFUSALS: Readonly<Record<string, readonly [code: ErrorCode, hint?: string]>> = {
   'identity-conflict': [
@@ -29,8 +29,10 @@ export async function request<Body>(edge: EdgeAccess, path: string, init: EdgeRe
     const response = await edge.fetch(path, { ...init, withPass: true })
     if (response.ok) return (await response.json()) as Body
     const { code: cause = '', message = `status ${response.status}` } = await readEdgeError(response)
-    const [code, hint] = REFUSALS[cause] ?? [response.status === 403 ? 'not-allowed' : 'edge-unreachable']
-    throw new WaypostError(code, message, { cause, ...(hint && { hint }) })
+    const [code, hint] = REFUSALS[cause] ?? []
+    if (code === undefined && [403, 429].includes(response.status))
+      throw responseError(edge.url, response.status, await response.text())
+    throw new WaypostError(code ?? 'edge-unreachable', message, { cause, ...(hint && { hint }) })
   } catch (cause) {
     if (cause instanceof WaypostError) throw cause
     throw new WaypostError('edge-unreachable', `no answer from ${edge.url.origin}`, { cause })

@@ -173,17 +173,17 @@ it('explains how to fix invalid calls, a room that does not have agreements enab
     clients: [waypost],
     agreements: [agreement],
   } = await agree(1)
-  await expect(openAgreement(await waypost.join('unlisted'))).rejects.toThrow(
-    /add it to the setting AGREEMENT_ROOMS/,
-  )
+  await expect(openAgreement(await waypost.join('unlisted'))).rejects.toThrow(/not enabled for this room/)
   await expect(agreement.propose('members', [])).rejects.toThrow(/use updateMembers/)
   const crowd = Array.from({ length: 501 }, () => peerIdText(crypto.getRandomValues(new Uint8Array(32))))
   await expect(agreement.updateMembers(crowd)).rejects.toThrow(/1 to 500 members, not 501/)
   await expect(agreement.propose('owner', 'bob')).rejects.toThrow(/takes a peer id/)
-  await expect(agreement.propose('text', 'x'.repeat(17_000))).rejects.toThrow(/propose its CID/)
+  await expect(agreement.propose('text', 'x'.repeat(17_000))).rejects.toMatchObject({
+    hint: expect.stringContaining('propose its CID'),
+  })
   await expect(agreement.propose(`role/${waypost.id}`, 'x'.repeat(200))).rejects.toThrow(/short string/)
   const problems: string[] = []
-  agreement.on('problem', ({ message }) => problems.push(message))
+  agreement.on('problem', ({ hint }) => problems.push(hint))
   for (let at = 0; at < 5; at++) await agreement.propose('text', 'x'.repeat(16_000))
   expect(problems.join()).toContain('AGREEMENT_BYTES_MAX')
 })

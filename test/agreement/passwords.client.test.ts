@@ -57,6 +57,6 @@ it('refuses a password for a room in which the edge enforces bans, and names the
   const ada = await openClient(edge.url)
   const joining = ada.join('lobby', { password })
   expect(await codeOf(joining)).toBe('not-allowed')
-  await expect(joining).rejects.toThrow(/add it to the setting AGREEMENT_PASSWORD_ROOMS/)
+  await expect(joining).rejects.toMatchObject({ hint: expect.stringContaining('AGREEMENT_PASSWORD_ROOMS') })
   expect(await codeOf(ada.join('lobby'))).toBe('none')
 })

@@ -4,7 +4,9 @@
 // exit run as actors instead, as in the scenarios.
 
 import assert from 'node:assert/strict'
-import { randomBytes } from 'node:crypto'
+import { spawn } from 'node:child_process'
+import { hash, randomBytes } from 'node:crypto'
+import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Room, type RoomChannel, type Waypost, WaypostError } from '../../client/index.ts'
 import { connect as connectInNode } from '../../client/node.ts'
@@ -301,6 +303,33 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     assert.deepEqual([ada.room.peers, bob.room.peers], [[], []])
     bob.proxy.recover()
     assert.notEqual(await within(60_000, Promise.all(transfers)), 'late')
+  },
+
+  /** The receiver of a file on a direct link sleeps for far longer than the grace period. */
+  async 'file-frozen'(stage) {
+    const { waypost, proxy } = await stage.client({ isDirect: true })
+    const room = await waypost.join('room')
+    const script = `${import.meta.dirname}/file-receiver.ts`
+    const bob = spawn(process.execPath, [script, `${proxy.url}/edge`], {
+      stdio: ['ignore', 'pipe', 'ignore'],
+    })
+    try {
+      const printed = once(bob.stdout, 'data')
+      await until('Bob is linked directly', () => room.peers[0]?.via === 'direct')
+      const bytes = randomBytes(20_000_000)
+      let isFrozen = false
+      const onProgress = (fraction: number) => {
+        if (fraction > 0.3 && !isFrozen) isFrozen = bob.kill('SIGSTOP')
+      }
+      const sending = room.channel('chat').sendFile(new Blob([bytes]), { to: room.peers[0]!, onProgress })
+      assert.equal(await within(3 * RECONNECT_GRACE_MS, sending), 'late')
+      assert.deepEqual(room.peers, [])
+      bob.kill('SIGCONT')
+      assert.notEqual(await within(60_000, sending), 'late')
+      assert.equal(String(await printed), hash('sha256', bytes))
+    } finally {
+      bob.kill('SIGKILL')
+    }
   },
 
   /** Bob adds his listener late. Each of Ada's messages must either be buffered for him, or make her send fail. */

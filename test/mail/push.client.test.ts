@@ -85,9 +85,9 @@ it("the edge sends an offline owner a single empty push, which is signed with th
 
 it('enablePush() refuses an unlisted push service, the mailbox of another peer, and a client without an identity', async () => {
   const [mallory, bob] = [await person('mallory'), await person('bob')]
-  await expect(enablePush(mallory.waypost, registration(`${edge.url}/health`))).rejects.toThrow(
-    'add it to PUSH_SERVICES',
-  )
+  await expect(enablePush(mallory.waypost, registration(`${edge.url}/health`))).rejects.toMatchObject({
+    hint: expect.stringContaining('PUSH_SERVICES'),
+  })
   const init = { method: 'PUT', body: JSON.stringify({ endpoint: `${service.url}/mallory` }) }
   expect((await hostOf(mallory.waypost, 'test').edge.fetch(`v1/mailboxes/${bob.id}/push`, init)).status).toBe(
     403,

@@ -121,7 +121,7 @@ describe('private routes with enough peers', { concurrent: true, timeout: 400_00
     expect(await codeOf(ada.tips.send('hi', { to: bob.waypost.id }))).toBe('not-found')
     await expect(ada.tips.send('hi', { to: to.slice(0, 100) })).rejects.toThrow(/not an address/)
     const expired = toBase64url(Buffer.from(to, 'base64url').fill(0, 1_344))
-    await expect(ada.tips.send('hi', { to: expired })).rejects.toThrow(/expired\. Ask for a new address/)
+    await expect(ada.tips.send('hi', { to: expired })).rejects.toThrow(/has expired/)
     expect(await codeOf(ada.tips.send('hi', { to, signal: AbortSignal.abort() }))).toBe('aborted')
     await expect(openPrivateRoutes(ada.waypost, { timeoutMs: 200 })).rejects.toThrow(
       /already has private routes open/,

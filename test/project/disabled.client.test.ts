@@ -20,7 +20,7 @@ beforeAll(async () => {
 })
 afterAll(() => edge.close())
 
-const naming = (line: string) => ({ code: 'not-allowed', message: expect.stringContaining(line) })
+const naming = (line: string) => ({ code: 'not-allowed', hint: expect.stringContaining(line) })
 
 it('refuses an unlisted network, and shows the setting that would allow it', async () => {
   const refusal = naming('NETWORKS = "staging"')

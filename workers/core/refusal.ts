@@ -1,6 +1,8 @@
 // Builds the responses with which the edge refuses a request. Over HTTP, a refusal is an error status with the body { "error": { "code",
 // "message", "retryAfterMs"? } }. Browsers cannot read the response to a failed WebSocket upgrade, so there we accept the socket, send the
 // reason in a frame, and close it.
+//
+// Word a message as "what happened; advice". Clients show the first part to users, and put the second into the error's `hint`.
 
 import type { Context } from 'hono'
 import type { ClientErrorStatusCode, ServerErrorStatusCode } from 'hono/utils/http-status'
@@ -50,6 +52,9 @@ const SOCKET_CODES: Readonly<Record<string, RefusalCode>> = {
   'address-denied': 'forbidden',
 }
 
+/** These codes have several causes, so a socket's close reason includes the message. */
+const AMBIGUOUS: readonly RefusalCode[] = ['forbidden', 'edge-busy', 'misconfigured']
+
 /**
  * How a route refuses a third-party client's socket. `status` responds with an HTTP error. `close` accepts the socket and closes it with
  * the message. If the value is a function, it converts the message to a text frame, which is sent before the socket is closed.
@@ -67,7 +72,7 @@ export function refuse(c: Context, ...[status, code, message, options = {}]: Htt
   const how = socketRefusals.get(c.req.raw)
   if (isUpgrade(c.req.raw) && how !== 'status') {
     const known = SOCKET_CODES[code] ?? (code in REFUSAL ? (code as RefusalCode) : 'internal')
-    return refuseUpgrade(c.req.raw, known, retryAfterMs, how ? message : detail)
+    return refuseUpgrade(c.req.raw, known, retryAfterMs, how || AMBIGUOUS.includes(known) ? message : detail)
   }
   countRefusal(code, 'http')
   if (retryAfterMs === 0) return c.json({ error: { code, message } }, status, headers)

@@ -19,6 +19,7 @@ import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Failures } from '../base/failures.ts'
 import { memoryStorage } from '../identity/memory-storage.ts'
 import type { Storage } from '../identity/storage.ts'
+import { refusalError } from './socket-error.ts'
 
 /** The part of `Edge` that is needed to send it a request. */
 export interface EdgeAddress {
@@ -86,15 +87,12 @@ export async function requestEdgeInfo(
     })
     text = await response.text()
   } catch (cause) {
-    throw new WaypostError('edge-unreachable', `no answer from ${url.origin}`, { cause })
+    throw noAnswerError(url, cause)
   }
-  const quota = quotaProblemOfResponse(response.status, text)
-  if (quota !== undefined) throw new WaypostError('quota', quota, { hint: 'The limit resets at 00:00 UTC.' })
-  if (isTemporaryStatus(response.status))
-    throw new WaypostError('edge-unreachable', `${url.origin} answers with status ${response.status}`, {
-      hint: 'Try again later.',
-    })
-  const info = parseInfo(parseJson(text), response, url)
+  // A 404 without Waypost's error body must come from some other server.
+  if (!response.ok && (response.status !== 404 || edgeErrorOf(parseJson(text)).message))
+    throw responseError(url, response.status, text)
+  const info = parseInfo(parseJson(text), url)
   edge.client.storage ??= memoryStorage()
   if (info.others.length > 0)
     await edge.client.storage
@@ -142,6 +140,21 @@ export function edgeErrorOf(body: unknown): EdgeError {
   }
 }
 
+export function noAnswerError({ origin }: URL, cause: unknown): WaypostError {
+  return new WaypostError('edge-unreachable', `no answer from ${origin}`, { cause })
+}
+
+/** Converts a failed response into `quota` or `edge-unreachable` if a retry may help, and otherwise into `not-allowed`. */
+export function responseError({ origin }: URL, status: number, text: string): WaypostError {
+  const { code, message } = edgeErrorOf(parseJson(text))
+  const quota = code === 'quota' ? message : quotaProblemOfResponse(status, text)
+  if (quota !== undefined) return new WaypostError('quota', quota, { cause: 'quota' })
+  const fallback = `${origin} answers with status ${status}${isTemporaryStatus(status) ? '; try again later' : ''}`
+  return refusalError(isTemporaryStatus(status) ? 'edge-unreachable' : 'not-allowed', message ?? fallback, {
+    cause: code,
+  })
+}
+
 /** Like `edgeErrorOf`, but reads the body from a copy of the response. */
 export async function readEdgeError(response: Response): Promise<EdgeError> {
   const text = await response
@@ -153,14 +166,9 @@ export async function readEdgeError(response: Response): Promise<EdgeError> {
 
 const othersKey = (url: URL, network: string) => `other edges ${url.href} ${network}`
 
-function parseInfo(body: unknown, { ok, status }: Response, url: URL): EdgeInfo {
-  const { version, iceServers, turn, reportEveryMs, region, relays, error, access, paths, attempts } =
-    (body ?? {}) as Record<string, unknown>
-  // A 404 without Waypost's error body must come from some other server.
-  if (!ok && (status !== 404 || error)) {
-    const why = edgeErrorOf(body).message ?? `status ${status}`
-    throw new WaypostError('not-allowed', `${url.origin} refused: ${why}`)
-  }
+function parseInfo(body: unknown, url: URL): EdgeInfo {
+  const { version, iceServers, turn, reportEveryMs, region, relays, access, paths, attempts } = (body ??
+    {}) as Record<string, unknown>
   const { wire } = (version ?? {}) as { wire?: unknown }
   const servers = parseIceServers(iceServers)
   if (typeof wire !== 'number' || servers === undefined)

@@ -23,6 +23,7 @@ import {
 import { loadPersistently } from '../base/lazy-code.ts'
 import type { Edge } from './edge.ts'
 import type { Edges } from './edges.ts'
+import { refusalError } from './socket-error.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
 
 export type EdgeSocketInput =
@@ -246,11 +247,12 @@ function closeError({ url }: Edge, code: number, reason: string): WaypostError |
   const refusal = nameOf(REFUSAL, code - CLOSE_CODE_BASE)
   // A close reason consists of the refusal's name, optionally followed by a space and an explanation.
   const explanation = reason.slice(`${refusal} `.length)
-  if (isDenial(refusal) && explanation !== '') return new WaypostError('not-allowed', explanation)
+  const isRefused = isDenial(refusal) || refusal === 'forbidden'
+  if (isRefused && explanation !== '') return refusalError('not-allowed', explanation)
   if (refusal === 'quota') return new WaypostError(refusal, reason.replace(' ', ': '))
-  const hint = 'Try again later.'
-  return (
-    refusal &&
-    new WaypostError('edge-unreachable', `${url.origin} closed the connection: ${refusal}`, { hint })
-  )
+  // The explanation of a refused pass is a challenge.
+  const text =
+    (!refusal?.startsWith('pass') && explanation) ||
+    `${url.origin} closed the connection: ${refusal}; try again later`
+  return refusal && refusalError('edge-unreachable', text)
 }

@@ -77,6 +77,8 @@ export class Edge {
    * Cleared when the edge answers or accepts a socket.
    */
   problem: WaypostError | undefined
+  /** Why the last of the other HTTP requests failed. Cleared when one succeeds. */
+  declare lastFailure: WaypostError | undefined
   /** Set while the network blocks WebSockets. Opens a socket over HTTP. */
   tunnel: ((url: URL, subprotocols: string[]) => TunnelSocket) | undefined
   /** Pending while the client investigates why the last socket failed. The next connection attempt waits for the result. */

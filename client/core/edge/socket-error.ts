@@ -3,34 +3,50 @@
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { EndReason } from '../../../protocol/core/room/client/machine.ts'
 
+/** The edge words its refusals as "what happened; advice". This splits such a text into the message and the hint. */
+export function refusalError(
+  code: ErrorCode,
+  text: string,
+  options?: { readonly cause: unknown },
+): WaypostError {
+  const [problem = '', advice] = text.split(/; (.*)/)
+  return new WaypostError(code, problem, {
+    ...options,
+    ...(advice && { hint: advice.replace(/./, (first) => first.toUpperCase()) }),
+  })
+}
+
+/** Reports an exception that did not come from the edge, such as one from WebCrypto. */
+export function deviceError(cause: unknown): WaypostError {
+  const hint = 'This failed on the device, not at the edge.'
+  return new WaypostError('unsupported', `could not prepare the connection: ${cause}`, { cause, hint })
+}
+
 export function roomErrorOf(reason: EndReason, room: string, cause: unknown, edge: URL): WaypostError {
   const known = cause instanceof WaypostError ? cause : undefined
   const isTemporary = known?.code === 'edge-unreachable' || known?.code === 'quota'
   if (reason === 'unreachable' && isTemporary) return known
   // If there are several edges, a refusal by one of them is not final.
   if (reason === 'unreachable')
-    return new WaypostError('edge-unreachable', `could not connect to ${edge}`, {
-      cause,
-      ...(cause instanceof Error && { hint: cause.message }),
-    })
+    return new WaypostError(
+      'edge-unreachable',
+      `could not connect to ${edge}${known ? `: ${known.message}` : ''}`,
+      { cause, ...(known && { hint: known.hint }) },
+    )
   // The edge did not issue a pass, refused this peer, or is incompatible. The recorded cause says which of these happened.
-  if (['no-pass', 'blacklisted', 'not-allowed'].includes(reason) && known && !isTemporary) return known
-  if (reason === 'no-pass' && cause instanceof Error)
-    return new WaypostError('unsupported', `could not prepare the connection: ${cause}`, {
-      cause,
-      hint: 'This failed on the device, not at the edge.',
-    })
+  if (['no-pass', 'blacklisted', 'not-allowed', 'forbidden'].includes(reason) && known && !isTemporary)
+    return known
+  if (reason === 'no-pass' && cause instanceof Error) return deviceError(cause)
   const { code, message } = ENDS[reason] ?? {
     code: 'not-allowed',
     message: `the edge refused: ${reason}`,
   }
-  return new WaypostError(code, `${message} (room '${room}')`, { cause })
+  return new WaypostError(code, `${message} ('${room}')`, { cause })
 }
 
 /** Reasons that are not listed here are refusals by the edge. Their error message simply includes the refusal's name. */
 const ENDS: Partial<Record<EndReason, { readonly code: ErrorCode; readonly message: string }>> = {
   left: { code: 'closed', message: 'the room was left' },
-  forbidden: { code: 'not-allowed', message: 'the edge does not serve this origin, country or network' },
   'identity-replaced': { code: 'identity-replaced', message: 'this identity has been replaced' },
   'room-full': { code: 'room-full', message: 'the room is full' },
   'version-mismatch': {

@@ -100,7 +100,7 @@ export function edgeAccess(edges: Edges, pinned?: Edge): EdgeAccess {
       return edge().url
     },
     get problem() {
-      return edges.client.tokens?.problem() ?? edge().problem
+      return edges.client.tokens?.problem() ?? edge().problem ?? edge().lastFailure
     },
     info: () =>
       edge()

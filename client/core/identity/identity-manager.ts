@@ -396,10 +396,9 @@ async function deviceFor(
   checkDirectory('identities', directory)
   const subtle = (globalThis.crypto as Crypto | undefined)?.subtle as unknown as Subtle | undefined
   if (subtle === undefined)
-    throw new WaypostError(
-      'unsupported',
-      'identities need crypto.subtle; serve the page from https: or localhost',
-    )
+    throw new WaypostError('unsupported', 'identities need crypto.subtle, which this page lacks', {
+      hint: 'Serve the page over HTTPS, or from localhost.',
+    })
   const isBrowser = typeof indexedDB !== 'undefined'
   if (isBrowser && directory !== undefined)
     throw new TypeError('identities: a browser has no directories; leave out the directory')

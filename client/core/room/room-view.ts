@@ -52,6 +52,7 @@ export function mergePresence<Presence extends object>(
     throw new WaypostError(
       'too-large',
       `presence has ${size} bytes; at most ${PRESENCE_BYTES_MAX} are allowed`,
+      { hint: 'Send larger state on a channel.' },
     )
   return merged
 }

@@ -6,24 +6,24 @@
 /** The default advice for each error code. */
 export const HINTS = {
   aborted: 'Call again if you still need the result.',
-  closed: 'Connect or join again.',
+  closed: 'Connect, join or open it again.',
   timeout: 'Try again, or allow more time with `timeoutMs`.',
   unsupported: 'Waypost needs Node 22.13 or newer, or a newer browser.',
   'version-mismatch': 'Update the package or the edge, whichever is older.',
   'edge-unreachable': 'Check the network connection and the address of the edge.',
-  'not-allowed': 'Ask the operator of the edge for access.',
+  'not-allowed': "Check the user's token, and the access settings of the edge.",
   'wrong-password': 'Join with the same `password` as the other peers.',
   'room-full': 'Join another room, or raise ROOM_PEERS_MAX at the edge.',
   'rate-limited': 'Wait for `retryAfterMs`, and send less often.',
   quota: 'Try again after 00:00 UTC, or ask the operator of the edge to raise the quota.',
-  'too-large': 'Send less at once, or use `sendFile` or `open`.',
+  'too-large': 'Send large data with `sendFile` or `open`.',
   'queue-full': 'Await each `send` before the next.',
-  'peer-unreachable': 'The peer is offline. To reach offline peers, use an `identity` and `waypost.channel`.',
+  'peer-unreachable': 'Only `waypost.channel().send` reaches offline peers, and both need an `identity`.',
   declined: 'The peer rejected the request, or could not answer it.',
   rejected: 'See `tally`.',
   reset: 'The peer aborted the stream. `cause` holds the code that it gave.',
   'mailbox-full': 'Try again after the peer has come online and read its mail.',
-  'not-found': 'No peer provides this content at the moment. Try again later.',
+  'not-found': 'It may not exist yet, or its peers may be offline.',
   'storage-failed': 'Check that the disk has space and that storage is permitted. `cause` has the details.',
   'too-few-peers': 'Set `hop: true` on computers that stay online.',
   unverified: 'A peer sent data that failed verification. Ask another peer.',
@@ -62,7 +62,7 @@ export class WaypostError extends Error {
   declare static onError: ((code: ErrorCode) => void) | undefined
   override readonly name = 'WaypostError'
   readonly code: ErrorCode
-  /** Advice for the developer. It is also the last part of `message`. */
+  /** Advice for the developer. `message` only says what happened, so it can be shown to users. */
   readonly hint: string
   /** How long to wait before trying again, if the edge specified a delay. */
   readonly retryAfterMs: number | undefined
@@ -77,7 +77,8 @@ export class WaypostError extends Error {
     options: { cause?: unknown; retryAfterMs?: number; hint?: string; messageId?: string } = {},
   ) {
     const { retryAfterMs, hint = HINTS[code as keyof typeof HINTS] } = options
-    super(`${problem}. ${hint}`, options)
+    super(problem, options)
+    this.stack += `\nHint: ${hint}` // Consoles show the stack of an uncaught error, but not always its fields.
     WaypostError.onError?.(code)
     this.code = code
     this.hint = hint

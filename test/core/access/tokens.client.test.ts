@@ -61,8 +61,12 @@ it.each([
   ['a revoked id', signed('HS256', { exp, jti: 'stolen' }), 'revoked'],
   ['a signature from another secret', () => createToken('x'.repeat(32), {}), 'invalid token'],
   ['no signature', () => new UnsecuredJWT({ exp }).encode(), 'invalid token'],
-  ['another audience', signed('ES256', { exp, aud: 'other' }), '`aud`'],
-  ['an audience meant for password resets', signed('HS256', { exp, aud: 'password-reset' }), '`aud`'],
+  ['another audience', signed('ES256', { exp, aud: 'other' }), 'another audience'],
+  [
+    'an audience meant for password resets',
+    signed('HS256', { exp, aud: 'password-reset' }),
+    'another audience',
+  ],
   ['a `rooms` claim that is not a list', signed('HS256', { exp, rooms: null }), 'rooms must be'],
   ['status 403 from the token endpoint', () => new Response('', { status: 403 }), 'status 403'],
 ])('join() reports the reason when it rejects a token with %s', async (_, token, reason) => {

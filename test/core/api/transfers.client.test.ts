@@ -73,7 +73,8 @@ describe('a file', () => {
 
 describe('an incomplete file', () => {
   const PART = 4 * 1_024 * 1_024
-  const bytes = new Uint8Array(randomBytes(PART + 1_000_000))
+  // What follows the first part is more than a stream's window, so it cannot have arrived when the transfer is stopped.
+  const bytes = new Uint8Array(randomBytes(PART + 2_600_000))
   const nextOffer = (room: Room) =>
     new Promise<IncomingFile>((resolve) => room.channel('files').on('file', resolve))
   const equals = async (file: Blob | Response, expected: Uint8Array) =>
@@ -91,7 +92,7 @@ describe('an incomplete file', () => {
   const acceptPart = async (offer: IncomingFile, stop: () => void) => {
     await new Promise<void>(
       (resolve) =>
-        void offer.accept({ onProgress: (fraction) => fraction > 0.85 && resolve() }).catch(() => {}),
+        void offer.accept({ onProgress: (fraction) => fraction > 0.64 && resolve() }).catch(() => {}),
     )
     stop()
   }

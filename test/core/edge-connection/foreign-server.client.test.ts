@@ -92,14 +92,12 @@ describe('join', () => {
     ['an empty body', 200, ''],
     ['null', 200, 'null'],
     ['status 404', 404, '<html>'],
-    ['status 403', 403, '{"error":{"message":"no"}}'],
+    ['status 403', 403, '{"error":{"message":"keep out"}}'],
   ])('rejects as not-allowed if the server answers with %s', async (_, status, body) => {
     const url = await answers(status, body)
     expect(await joinErrorAt(url)).toMatchObject({
       code: 'not-allowed',
-      message: expect.stringContaining(
-        status === 403 ? `${url} refused: no` : `${url}/ is not a Waypost edge`,
-      ),
+      message: expect.stringContaining(status === 403 ? 'keep out' : `${url}/ is not a Waypost edge`),
     })
   })
 

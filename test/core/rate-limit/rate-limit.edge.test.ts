@@ -98,7 +98,7 @@ describe('a client IP address', () => {
       for (let n = 0; n < 2; n++) await (await enters(`many-${n}`, from)).welcomed()
       const third = await enters('many-2', from)
       expect(await third.next('refusal')).toMatchObject({ code: 'edge-busy', retryAfterMs: 30_000 })
-      expect((await third.closing()).reason).toBe('edge-busy')
+      expect((await third.closing()).reason).toMatch(/^edge-busy too many/)
     }))
 
   it('has no socket limit if SOCKETS_PER_ADDRESS_MAX is 0', () =>
@@ -208,7 +208,10 @@ describe('the request filter', () => {
       expect(ours.headers.get('Vary')).toContain('Origin')
       const theirs = await page('https://evil.example')
       expect([theirs.status, theirs.code]).toEqual([403, 'origin-denied'])
-      expect(theirs.headers.get('Access-Control-Allow-Origin')).toBeNull()
+      // The page can read its refusal, but nothing else.
+      expect(theirs.headers.get('Access-Control-Allow-Origin')).toBe('*')
+      const health = await ask('/health', { headers: { Origin: 'https://evil.example' } })
+      expect(health.headers.get('Access-Control-Allow-Origin')).toBeNull()
       expect((await page('https://edge.example')).status).toBe(200)
       expect((await ask('/v1/bootstrap')).status).toBe(200)
       const socket = await enters('pages', { Origin: 'https://evil.example' })

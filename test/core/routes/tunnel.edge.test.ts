@@ -85,7 +85,9 @@ it('a tunnel counts against the limit of sockets from one address', async () => 
   await deployedWith({ SOCKETS_PER_ADDRESS_MAX: 1 }, async () => {
     const headers = { 'CF-Connecting-IP': '203.0.113.77' }
     await open('crowded', undefined, headers)
-    expect(await (await open('crowded', undefined, headers))(isClose)).toMatchObject({ reason: 'edge-busy' })
+    expect(await (await open('crowded', undefined, headers))(isClose)).toMatchObject({
+      reason: expect.stringMatching(/^edge-busy/),
+    })
   })
 })
 

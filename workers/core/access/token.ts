@@ -73,7 +73,7 @@ class PublicKeys {
 
 function unavailable(): Unavailable {
   return new Unavailable(
-    'the key for this token could not be loaded from TOKEN_JWKS_URL; try again later',
+    'the key for this token could not be loaded; check TOKEN_JWKS_URL, or try again later',
     DOWNLOAD_MS,
   )
 }
@@ -100,7 +100,7 @@ export async function verifyToken(token: string | undefined, settings: Settings)
     // We check the audience, because the same key may also sign tokens for other purposes.
     const isOwn = protectedHeader.alg === 'HS256' && (aud ?? OWN_AUDIENCE) === OWN_AUDIENCE
     if (!isOwn && ![aud].flat().includes(TOKEN_AUDIENCE))
-      return "the token's `aud` must be the TOKEN_AUDIENCE of this edge"
+      return 'the token is for another audience; its `aud` must be the TOKEN_AUDIENCE of this edge'
     if (TOKENS_REVOKED.has(userId) || TOKENS_REVOKED.has(jti)) return 'the token was revoked'
     const access = {
       userId,

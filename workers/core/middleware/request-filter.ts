@@ -44,7 +44,16 @@ function checkOrigin(c: EdgeContext): Response | undefined {
   const origin = c.req.header('Origin')
   // Requests without an Origin header pass, because this setting only restricts web pages.
   if (ORIGINS.size > 0 && origin !== undefined && origin !== own && !ORIGINS.has(origin))
-    return refuse(c, 403, 'origin-denied', "this page's origin is not listed in the edge's ORIGINS setting")
+    return refuse(
+      c,
+      403,
+      'origin-denied',
+      "this edge does not serve this page's origin; add it to the edge's ORIGINS setting",
+      {
+        // The page may read this refusal. Otherwise its browser would report a network failure.
+        headers: { 'Access-Control-Allow-Origin': '*' },
+      },
+    )
   const { country, asn } = cfOf(c.req.raw)
   if (!isAllowed(COUNTRIES, textOf(country)))
     return refuse(c, 403, 'country-denied', 'this edge does not serve your country')

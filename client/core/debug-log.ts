@@ -1,0 +1,59 @@
+// The log that `connect(edge, { debug })` switches on. It is loaded only then.
+//
+// Nothing else in the client knows about the log. It turns the status report into a set of named facts, and prints those that have changed,
+// after each `status` event and once a second. So it cannot contain tokens, keys, presence or messages, which the report does not have either.
+
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
+import type { ClientReport } from './base/types.ts'
+import type { WaypostClient } from './client.ts'
+
+const POLL_MS = 1_000
+
+export function startDebugLog(client: WaypostClient, debug: true | ((line: string) => void)): void {
+  // biome-ignore lint/suspicious/noConsole: the application has asked for this output
+  const print = typeof debug === 'function' ? debug : console.log
+  const log = (text: string) => print(`[waypost ${client.api.connectionId.slice(0, 6)}] ${text}`)
+  let known = new Map<string, string>()
+  const update = () => {
+    const facts = new Map(factsOf(client))
+    for (const [subject, fact] of facts) if (known.get(subject) !== fact) log(`${subject}: ${fact}`)
+    for (const subject of known.keys()) if (!facts.has(subject)) log(`${subject}: ended`)
+    known = facts
+  }
+  const timer = setInterval(update, POLL_MS)
+  ;(timer as { unref?: () => void }).unref?.()
+  client.api.on('status', update)
+  client.api.on('close', (error) => {
+    clearInterval(timer)
+    log(`client: closed${because(error)}`)
+  })
+  update()
+}
+
+function* factsOf({ api, rooms, parts }: WaypostClient): Iterable<[subject: string, fact: string]> {
+  const status = api.status()
+  const { online, transport } = status
+  const report = status.report as ClientReport
+  const { current } = parts.edges
+  const problem = parts.tokens?.problem() ?? current.problem ?? current.lastFailure
+  yield ['client', `${report.id}, version ${report.version}, network '${report.network}'`]
+  yield [
+    `edge ${report.edge}`,
+    `${online ? `online over ${transport}` : 'no socket open'}${because(problem)}`,
+  ]
+  for (const { name, state, peers } of report.rooms)
+    yield [`room '${name}'`, `${state}, peers: ${peers}${because(rooms.get(name)?.connection.problem)}`]
+  for (const { peer, connectionId, via = 'unreachable', direct } of report.links) {
+    const reason = 'reason' in direct ? ` (${direct.reason})` : ''
+    yield [`link to ${peer} ${connectionId.slice(0, 6)}`, `${via}, WebRTC ${direct.state}${reason}`]
+  }
+  if (report.turn !== undefined) yield ['TURN credentials', report.turn.state]
+  for (const [activity, { count, last }] of Object.entries(report.failures ?? {}))
+    yield [`failures while ${activity}`, `${count}, most recently ${last}`]
+  for (const [reason, count] of Object.entries(report.drops)) yield [`dropped as ${reason}`, `${count}`]
+}
+
+function because(problem: unknown): string {
+  const { message, hint = '' } = (problem ?? {}) as Partial<WaypostError>
+  return message === undefined ? '' : ` - ${message}. ${hint}`
+}

@@ -1,0 +1,11 @@
+// A process that accepts one file and prints its hash. The reproduction `file-frozen` freezes it halfway.
+
+import { hash } from 'node:crypto'
+import { connect } from '../../client/node.ts'
+
+const waypost = await connect(process.argv[2]!, { webrtc: false })
+const room = await waypost.join('room')
+room.channel('chat').on('file', async (offer) => {
+  const file = await offer.accept()
+  process.stdout.write(hash('sha256', new Uint8Array(await file.arrayBuffer())))
+})
