@@ -1,4 +1,209 @@
-// `waypost/react`: the hooks of all features. No context provider is needed, because each hook takes its client or room as an argument.
+// `waypost/react`. No context provider is needed, because each hook takes its client or handle as an argument.
+//
+// This file adds the hooks of the optional features to those of the core. Each one imports its feature when it is first used, so a page
+// downloads only the features that it needs.
 
-export { useListener, usePeers, usePresence, useRoom } from './react/index.ts'
-export { useDocument } from './react-documents/index.ts'
+import { sleep } from '../protocol/core/base/promises.ts'
+import type { Agreement, AgreementOptions } from './agreement/index.ts'
+import { connect } from './connect.ts'
+import type { ConnectOptions, Room, Waypost, WaypostError } from './core/api.ts'
+import { loadFailed } from './core/base/lazy-code.ts'
+import type { Device } from './core/identity/encrypted-storage.ts'
+import type { DocumentOptions, ListedDocument, Member, SharedDocument } from './documents/index.ts'
+import {
+  type Follow,
+  type HandleStatus,
+  type Kind,
+  type ListStatus,
+  type Pending,
+  useHandle,
+  useList,
+  useSelected,
+} from './react/index.ts'
+import type { Topic, TopicOptions } from './topics/index.ts'
+
+export {
+  type FileTransfer,
+  type HandleStatus,
+  type HookError,
+  type ListStatus,
+  type Pending,
+  useChannel,
+  useListener,
+  usePeers,
+  usePresence,
+  useRoom,
+  useStatus,
+  useTransfers,
+  useValue,
+} from './react/index.ts'
+
+/** The clients that have closed, with the reason. */
+const closed = new WeakMap<Waypost, WaypostError | undefined>()
+
+const CLIENTS: Kind<true, string | readonly string[], ConnectOptions, Waypost, unknown> = {
+  async open(_, edge, options) {
+    const waypost = await connect(edge, options)
+    waypost.on('close', (error) => closed.set(waypost, error))
+    return waypost
+  },
+  watch: (waypost, changed) => [waypost.on('close', changed)],
+  read: (waypost) => ({ state: closed.has(waypost) ? 'closed' : 'connected', error: closed.get(waypost) }),
+}
+
+/**
+ * Creates a client while the component is mounted, and closes it afterwards. Use it instead of `connect()` when the options depend on the
+ * user who is signed in. A new `identity` creates a new client. Call it once, near the root of your app, and pass the client down.
+ *
+ * `state` is `closed` after a sign-out in any tab, or once this device has been removed. `useStatus` tells whether the client is online.
+ *
+ * @example
+ * const [waypost, { error }] = useWaypost('/edge', { token: () => fetch('/api/token'), identity: user.id })
+ */
+export function useWaypost(
+  edge: string | readonly string[] | undefined,
+  options?: ConnectOptions,
+): [Waypost | undefined, HandleStatus] {
+  return useHandle(CLIENTS, true, edge, options)
+}
+
+const loadDocuments = () => import('./documents/index.ts').catch(loadFailed)
+
+export type DocumentDetails = Pick<SharedDocument, 'role' | 'synced' | 'saved'> & {
+  readonly members: Member[]
+}
+
+const DOCUMENTS: Kind<Waypost, string, DocumentOptions, SharedDocument, DocumentDetails> = {
+  open: async (waypost, name, options) => (await loadDocuments()).openDocument(waypost, name, options),
+  watch: (document, changed) =>
+    (['state', 'status', 'members'] as const).map((event) => document.on(event, changed)),
+  read: ({ state, error, role, synced, saved, members }) => ({
+    state,
+    error,
+    role,
+    synced,
+    saved,
+    members: members.list(),
+  }),
+  isReadableWhenClosed: true,
+}
+
+/**
+ * Opens a document while the component is mounted. The component re-renders when the document's status or members change, but not on every
+ * edit. Use `useContent` or an editor to show the content.
+ *
+ * @example
+ * const [notes, { saved, members, error }] = useDocument(waypost, 'notes')
+ */
+export function useDocument(
+  waypost: Pending<Waypost>,
+  nameOrUrl: string | undefined,
+  options?: DocumentOptions,
+): [SharedDocument | undefined, HandleStatus & Partial<DocumentDetails>] {
+  return useHandle(DOCUMENTS, waypost, nameOrUrl, options)
+}
+
+/**
+ * Returns a part of a document's content, and re-renders when that part changes. `select` must return plain data, and not a Yjs type.
+ *
+ * @example
+ * const todos = useContent(notes, (doc) => doc.getArray<string>('todos').toArray())
+ */
+export function useContent<Value>(
+  document: SharedDocument | undefined,
+  select: (doc: SharedDocument['doc']) => Value,
+): Value | undefined {
+  const watch = (doc: SharedDocument['doc'], changed: () => void) => {
+    doc.on('update', changed)
+    return [() => doc.off('update', changed)]
+  }
+  return useSelected(document?.doc, watch, select)
+}
+
+const followDocuments: Follow<Waypost, ListedDocument> = async (waypost, show, signal) => {
+  const { watchDocuments } = await loadDocuments()
+  if (!signal.aborted) signal.addEventListener('abort', watchDocuments(waypost, show))
+}
+
+/**
+ * Lists the user's documents, including those that others have shared. The list is undefined while it loads, and then stays up to date.
+ *
+ * @example
+ * const [documents = []] = useDocuments(waypost)
+ */
+export function useDocuments(waypost: Pending<Waypost>): [readonly ListedDocument[] | undefined, ListStatus] {
+  return useList(waypost, followDocuments)
+}
+
+/** The edge does not announce changes to a user's devices, so a visible page reloads the list at this interval. */
+const DEVICES_REFRESH_MS = 15_000
+
+const followDevices: Follow<Waypost, Device> = async (waypost, show, signal) => {
+  const { listDevices } = await import('./users/index.ts').catch(loadFailed)
+  for (;;) {
+    show(await listDevices(waypost, { signal }))
+    do await sleep(DEVICES_REFRESH_MS, signal)
+    while (globalThis.document?.hidden)
+  }
+}
+
+/**
+ * Lists the user's devices. The list is undefined while it loads, and is then reloaded every 15 seconds.
+ *
+ * @example
+ * const [devices, { refresh }] = useDevices(waypost)
+ * const remove = (id: string) => removeDevice(waypost, id).then(refresh)
+ */
+export function useDevices(waypost: Pending<Waypost>): [readonly Device[] | undefined, ListStatus] {
+  return useList(waypost, followDevices)
+}
+
+const TOPICS: Kind<Waypost, string, TopicOptions<unknown>, Topic, Pick<Topic, 'size'>> = {
+  open: async (waypost, name, options) =>
+    (await import('./topics/index.ts').catch(loadFailed)).openTopic(waypost, name, options),
+  watch: (topic, changed) => [topic.on('state', changed), topic.on('size', changed)],
+  read: ({ state, error, size }) => ({ state, error, size }),
+}
+
+/**
+ * Subscribes to a topic while the component is mounted. Receive with `useListener`.
+ *
+ * @example
+ * const [news, { size }] = useTopic<string>(waypost, 'news')
+ * useListener(news, 'message', setHeadline)
+ */
+export function useTopic<Message = unknown>(
+  waypost: Pending<Waypost>,
+  name: string | undefined,
+  options?: TopicOptions<Message>,
+): [Topic<Message> | undefined, HandleStatus & Partial<Pick<Topic, 'size'>>] {
+  return useHandle(TOPICS, waypost, name, options) as ReturnType<typeof useTopic<Message>>
+}
+
+export type AgreementScope = Pick<Room, 'name' | 'state' | 'on'> | Waypost
+
+export type AgreementDetails = Pick<Agreement, 'members' | 'canVote'>
+
+const AGREEMENTS: Kind<AgreementScope, true, AgreementOptions, Agreement, AgreementDetails> = {
+  open: async (scope, _, options) =>
+    (await import('./agreement/index.ts').catch(loadFailed)).openAgreement(scope, options),
+  watch: (agreement, changed) => [agreement.on('state', changed), agreement.on('decision', changed)],
+  read: ({ state, error, members, canVote }) => ({ state, error, members, canVote }),
+  isReadableWhenClosed: true,
+}
+
+/**
+ * Opens the agreement of a room, or that of the network, while the component is mounted. Read its decisions with `useValue`.
+ *
+ * @example
+ * const [agreement, { members }] = useAgreement<string>(room)
+ * const owner = useValue(agreement, 'decision', (agreement) => agreement.get('owner')?.value)
+ */
+export function useAgreement<Value = unknown>(
+  scope: Pending<AgreementScope>,
+  options?: AgreementOptions<Value>,
+): [Agreement<Value> | undefined, HandleStatus & Partial<AgreementDetails>] {
+  return useHandle(AGREEMENTS, scope, true, options as AgreementOptions) as ReturnType<
+    typeof useAgreement<Value>
+  >
+}

@@ -1,38 +1,62 @@
-// React hooks for rooms, presence and messages.
+// React hooks for the core: the client, rooms, presence and channels. client/react.ts adds the hooks of the optional features.
 
-import { useCallback, useEffect, useRef, useSyncExternalStore } from 'react'
-import type { Fields, JoinOptions, On, Peer, Room, Waypost } from '../index.ts'
-import { type Kind, useShared } from './use-shared.ts'
+import { useCallback, useEffect, useRef } from 'react'
+import type { Channel, Fields, JoinOptions, Peer, RoomChannel, Status } from '../core/api.ts'
+import type { ChannelOptions, On, Room, Waypost } from '../core/index.ts'
+import type { HandleStatus, HookError, Pending } from './types.ts'
+import { type Kind, useHandle } from './use-handle.ts'
+import { every, useLatest, useResolved, useSelected } from './values.ts'
 
-export { type Kind, useShared }
+export type { HandleStatus, HookError, ListStatus, Pending } from './types.ts'
+export { type Follow, type Kind, useHandle, useList } from './use-handle.ts'
+export { type FileTransfer, useTransfers } from './use-transfers.ts'
+export { useSelected } from './values.ts'
 
-const ROOMS: Kind<Room, JoinOptions<Fields>> = {
+/** Measurements, such as round-trip times and the number of unsent messages, change without an event. We read them at this interval. */
+const MEASURE_MS = 1_000
+const NOBODY: never[] = []
+const NOTHING = {}
+
+const ROOMS: Kind<Waypost, string, JoinOptions<Fields>, Room, unknown> = {
   open: (waypost, name, options) => waypost.join(name, options),
-  watch: (room, changed) => room.on('state', (_, error) => changed(error)),
+  watch: (room, changed) => [room.on('state', changed)],
+  read: ({ state, error }) => ({ state, error }),
 }
 
 /**
- * Joins a room while the component is mounted. Returns undefined while joining. All components that name the same room share it. Changing
- * `password` rejoins the room.
- *
- * While the edge or your token endpoint is down, the hook keeps trying and returns undefined. Only a permanent failure, such as
- * `not-allowed` or `wrong-password`, reaches the nearest error boundary.
+ * Joins a room while the component is mounted. The room is undefined until it is joined, and after it has closed. Changing `name` or
+ * `password` joins again.
  *
  * @example
- * const room = useRoom(waypost, 'lobby', { presence: { name: 'Ada' } })
- * if (room === undefined) return <p>Joining …</p>
+ * const [room, { state, error }] = useRoom(waypost, 'lobby', { presence: { name: 'Ada' } })
+ * if (room === undefined) return <p>{error?.message ?? 'Joining …'}</p>
  */
 export function useRoom<Presence extends object = Fields>(
-  waypost: Waypost | Promise<Waypost>,
-  name: string,
+  waypost: Pending<Waypost>,
+  name: string | undefined,
   options?: JoinOptions<Presence>,
-): Room<Presence> | undefined {
-  return useShared(ROOMS, waypost, name, options) as Room<Presence> | undefined
+): [Room<Presence> | undefined, HandleStatus] {
+  return useHandle(ROOMS, waypost, name, options) as [Room<Presence> | undefined, HandleStatus]
 }
 
-/** The listeners of the components that show our presence, keyed by room. */
-const presenceListeners = new WeakMap<object, Set<() => void>>()
-const NOTHING = {}
+/**
+ * Returns the client's status, or the part of it that `select` returns. `error` is set if `connect()` has failed.
+ *
+ * @example
+ * const [isOnline] = useStatus(waypost, (status) => status.online)
+ */
+export function useStatus<Selected = Omit<Status, 'report'>>(
+  waypost: Pending<Waypost>,
+  select?: (status: Status) => Selected,
+): [Selected | undefined, { readonly error: HookError | undefined }] {
+  const [client, error] = useResolved(waypost)
+  const read = select ?? (({ report: _, ...status }: Status) => status as Selected)
+  const watch = (client: Waypost, changed: () => void) => [
+    client.on('status', changed),
+    every(MEASURE_MS, changed),
+  ]
+  return [useSelected(client, watch, (client) => read(client.status())), { error }]
+}
 
 /**
  * Returns our presence, and a function that merges changes into it. Changes made while joining are sent once the room is joined.
@@ -41,45 +65,25 @@ const NOTHING = {}
  * const [presence, updatePresence] = usePresence(room)
  */
 export function usePresence<Presence extends object>(
-  room?: Room<Presence>,
+  room: Room<Presence> | undefined,
 ): [Partial<Presence>, (changes: Partial<Presence>) => void] {
-  const early = useRef<Partial<Presence>>({})
+  const early = useRef<Partial<Presence>>(undefined)
   const update = useCallback(
     (changes: Partial<Presence>) => {
-      if (room === undefined) {
-        early.current = { ...early.current, ...changes }
-        return
-      }
-      room.updatePresence(changes)
-      for (const listener of presenceListeners.get(room) ?? []) listener()
+      if (room !== undefined && room.state !== 'closed') room.updatePresence(changes)
+      else early.current = { ...early.current, ...changes }
     },
     [room],
   )
   useEffect(() => {
-    if (room === undefined) return
     const changes = early.current
-    early.current = {}
-    if (Object.keys(changes).length > 0) update(changes)
-  }, [room, update])
-  const subscribe = useCallback(
-    (listener: () => void) => {
-      if (room === undefined) return () => {}
-      const listeners = presenceListeners.get(room) ?? new Set()
-      presenceListeners.set(room, listeners.add(listener))
-      return () => void listeners.delete(listener)
-    },
-    [room],
-  )
-  const presence = useSyncExternalStore(
-    subscribe,
-    () => room?.presence ?? NOTHING,
-    () => NOTHING,
-  )
-  return [presence, update]
+    early.current = undefined
+    if (changes !== undefined) update(changes)
+  }, [update])
+  return [useValue(room, 'presence', ({ presence }) => presence) ?? NOTHING, update]
 }
 
-const NOBODY: never[] = []
-const EVENTS = ['join', 'leave', 'update', 'state'] as const
+const PEER_EVENTS = ['join', 'leave', 'update', 'state'] as const
 
 /**
  * Returns everyone else in the room. With `select`, returns the selected value for each peer, and the component re-renders only when one of
@@ -89,49 +93,87 @@ const EVENTS = ['join', 'leave', 'update', 'state'] as const
  * const names = usePeers(room, (peer) => peer.presence.name)
  */
 export function usePeers<Presence extends object, Selected = Peer<Presence>>(
-  room?: Room<Presence>,
+  room: Room<Presence> | undefined,
   select?: (peer: Peer<Presence>) => Selected,
 ): Selected[] {
-  const last = useRef<Selected[]>(NOBODY)
-  const subscribe = useCallback(
-    (listener: () => void) => {
-      const unsubscribe = EVENTS.map((event) => room?.on(event, listener))
-      return () => {
-        for (const each of unsubscribe) each?.()
-      }
-    },
-    [room],
+  const watch = (room: Room<Presence>, changed: () => void) => [
+    ...PEER_EVENTS.map((event) => room.on(event, changed)),
+    every(MEASURE_MS, changed),
+  ]
+  // `via` and `roundTripMs` are getters. Copying their values lets us notice when they change.
+  const copies = ({ peers }: Room<Presence>) =>
+    peers.map((peer) => ({ ...peer, via: peer.via, roundTripMs: peer.roundTripMs }))
+  return (
+    useSelected(room, watch, (room) =>
+      copies(room).map((peer) => (select ? select(peer) : (peer as Selected))),
+    ) ?? NOBODY
   )
-  const snapshot = () => {
-    const peers = room?.peers ?? NOBODY
-    const selected = select === undefined ? (peers as unknown as Selected[]) : peers.map(select)
-    const isSame =
-      selected.length === last.current.length && selected.every((each, i) => Object.is(each, last.current[i]))
-    if (!isSame) last.current = selected
-    return last.current
-  }
-  return useSyncExternalStore(subscribe, snapshot, () => NOBODY)
 }
 
-type AnyListener = (...args: never[]) => unknown
+/**
+ * Returns a channel of a room, or one of the client's own channels, which carry mail. Receive with `useListener`.
+ *
+ * @example
+ * const [mail] = useChannel<string>(waypost, 'mail')
+ * useListener(mail, 'message', (text, { from }) => console.log(from.userId, text))
+ */
+export function useChannel<Message = unknown, Reply = unknown>(
+  owner: Pending<Waypost>,
+  name: string | undefined,
+  options?: ChannelOptions<Message>,
+): [Channel<Message, Reply> | undefined, { readonly error: HookError | undefined }]
+
+export function useChannel<Message = unknown, Reply = unknown, Presence extends object = Fields>(
+  owner: Room<Presence> | undefined,
+  name: string | undefined,
+  options?: ChannelOptions<Message>,
+): [RoomChannel<Message, Reply, Peer<Presence>> | undefined, { readonly error: HookError | undefined }]
+
+export function useChannel(
+  pending: Pending<{ channel(name: string, options?: object): unknown }>,
+  name: string | undefined,
+  options?: object,
+) {
+  const [owner, error] = useResolved(pending)
+  try {
+    return [name === undefined ? undefined : owner?.channel(name, options), { error }]
+  } catch (error) {
+    return [undefined, { error }]
+  }
+}
 
 /**
- * Listens to an event of a room, a channel or a client while the component is mounted. The listener may be a new function in each render.
+ * Listens to an event of a client, a room, a channel or any other handle while the component is mounted. The listener may be a new function
+ * in each render.
  *
  * @example
  * useListener(room?.channel<string>('chat'), 'message', (text) => setLines((lines) => [...lines, text]))
  */
 export function useListener<Events, Name extends keyof Events>(
-  source: { readonly on: On<Events> } | undefined,
+  source: Pending<{ readonly on: On<Events> }>,
   event: Name,
   listener: Events[Name],
 ): void {
-  const latest = useRef(listener)
-  useEffect(() => {
-    latest.current = listener
-  })
-  useEffect(() => {
-    const call = (...args: never[]) => (latest.current as AnyListener)(...args)
-    return source?.on(event, call as Events[Name])
-  }, [source, event])
+  const [emitter] = useResolved(source)
+  const latest = useLatest(listener as (...args: unknown[]) => unknown)
+  useEffect(
+    () => emitter?.on(event, ((...args: unknown[]) => latest.current(...args)) as Events[Name]),
+    [emitter, event, latest],
+  )
+}
+
+/**
+ * Returns a value that is read from a handle, and reads it again at each `event`. The component re-renders only if the value's content has
+ * changed.
+ *
+ * @example
+ * const owner = useValue(agreement, 'decision', (agreement) => agreement.get('owner')?.value)
+ */
+export function useValue<Events, Source, Value>(
+  source: Pending<Source & { readonly on: On<Events> }>,
+  event: NoInfer<keyof Events & string>,
+  select: (source: Source) => Value,
+): Value | undefined {
+  const [emitter] = useResolved(source)
+  return useSelected(emitter, (emitter, changed) => [emitter.on(event, changed as never)], select, event)
 }

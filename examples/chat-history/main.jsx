@@ -1,9 +1,8 @@
 // A chat that keeps its last 1,000 messages for people who come late. The edge cannot read them.
 // Everybody who has the link can write under any name, and delete the history.
-import { useEffect, useState } from 'react'
 import { createRoot } from 'react-dom/client'
 import { connect } from 'waypost'
-import { useDocument } from 'waypost/react'
+import { useContent, useDocument } from 'waypost/react'
 
 const MESSAGES_MAX = 1000
 // Everyone who uses this browser shares this identity. With logins, pass `{ name: user.id, secret }` instead.
@@ -16,14 +15,9 @@ history.replaceState(null, '', location.hash || `#${localStorage.password}`)
 window.onhashchange = () => location.reload()
 
 function Chat() {
-  const list = useDocument(waypost, 'chat', { password: location.hash })?.doc.getArray('messages')
-  const [messages, setMessages] = useState([])
-  useEffect(() => {
-    const show = () => setMessages(list?.toArray() ?? [])
-    show()
-    list?.observe(show)
-    return () => list?.unobserve(show)
-  }, [list])
+  const [chat, { error }] = useDocument(waypost, 'chat', { password: location.hash })
+  const list = chat?.doc.getArray('messages')
+  const messages = useContent(chat, () => list.toArray()) ?? []
   const send = (form) => {
     list.push([{ id: crypto.randomUUID(), from: localStorage.name, text: form.get('text') }])
     if (list.length > MESSAGES_MAX) list.delete(0, list.length - MESSAGES_MAX)
@@ -31,7 +25,7 @@ function Chat() {
   return (
     <main>
       <h1>Chat</h1>
-      <p>Everybody who has this page's link can read the last 1,000 messages.</p>
+      <p>{error?.message ?? "Everybody who has this page's link can read the last 1,000 messages."}</p>
       <div role="log">
         <ul>
           {messages.map(({ id, from, text }) => (

@@ -8,7 +8,7 @@ const name = `Guest ${Math.floor(Math.random() * 1000)}`
 const waypost = connect('/edge')
 
 function Chat() {
-  const room = useRoom(waypost, 'lobby', { presence: { name } })
+  const [room, { error }] = useRoom(waypost, 'lobby', { presence: { name } })
   const chat = room?.channel('chat')
   const others = usePeers(room, (peer) => peer.presence.name)
   const [messages, setMessages] = useState([])
@@ -18,7 +18,7 @@ function Chat() {
     chat.send(form.get('text'))
     add(`${name}: ${form.get('text')}`)
   }
-  if (room === undefined) return <p>Joining the room …</p>
+  if (room === undefined) return <p>{error?.message ?? 'Joining the room …'}</p>
   return (
     <>
       <h1>Chat</h1>

@@ -77,9 +77,10 @@ it('the compute example lets one tab render image tiles for another', async () =
 
 it("the cursors example shows one tab's pointer in the other tab", async () => {
   const [one, other] = [await open('cursors/'), await open('cursors/')]
-  await shows(one, 'p', '1 others are here')
+  await shows(one, 'p', 'People here: 2')
+  await one.setViewportSize({ width: 800, height: 300 })
   await one.mouse.move(200, 150)
-  await expect.poll(() => other.locator('.cursor').getAttribute('style')).toContain('left: 200px; top: 150px')
+  await expect.poll(() => other.locator('.cursor').getAttribute('style')).toContain('left: 25%; top: 50%')
 })
 
 it('the editor example shows the text and the cursor on another device that opens the invite URL', {

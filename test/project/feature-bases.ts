@@ -15,7 +15,6 @@ export const BASES: Readonly<Record<string, readonly string[]>> = {
   node: ['connections', 'dht', 'documents', 'private', 'topics'],
   'peer-exchange': ['dht'],
   private: ['mail'],
-  'react-documents': ['documents', 'react'],
   topics: ['connections'],
 }
 

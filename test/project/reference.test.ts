@@ -7,7 +7,12 @@ import { root } from '../../scripts/paths.ts'
 
 const SOURCES = {
   waypost: 'client/core/api.ts',
-  'waypost/react': ['client/react/index.ts', 'client/react-documents/index.ts'],
+  'waypost/react': [
+    'client/react.ts',
+    'client/react/index.ts',
+    'client/react/use-transfers.ts',
+    'client/react/types.ts',
+  ],
   'waypost/documents': 'client/documents/api.ts',
   'waypost/users': 'client/users/api.ts',
   'waypost/topics': 'client/topics/api.ts',

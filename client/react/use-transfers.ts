@@ -1,0 +1,130 @@
+// Turns the file offers, progress reports and results of a channel into a list that a component can render.
+
+import { useEffect, useState } from 'react'
+import type { IncomingFile } from '../core/api.ts'
+import type { Contact, FileResult, On, SendFileOptions, To } from '../core/index.ts'
+import type { HookError } from './types.ts'
+
+/** A file that we are sending or that was offered to us. */
+export interface FileTransfer {
+  /** Use it as the React key. */
+  readonly key: string
+  readonly name: string
+  readonly size: number
+  readonly metadata: unknown
+  /** The sender. Undefined for a file that we send. */
+  readonly from?: Contact
+  /** The recipient of a file that we send. Undefined if it goes to the whole room. */
+  readonly to?: To | undefined
+  /** `offered` lasts until the recipient accepts. An outage only pauses a transfer, which stays `active`. */
+  readonly state: 'offered' | 'active' | 'done' | 'failed'
+  /** From 0 to 1, in steps of one percent. */
+  readonly progress: number
+  /** The file that was received, once the state is `done`. */
+  readonly file?: File
+  /** The outcome for each peer, once a file for the whole room is `done`. */
+  readonly results?: readonly FileResult[]
+  readonly error?: HookError | undefined
+  /** Accepts a file that was offered to us, or sends our file again after a failure. */
+  start(): void
+  /** Declines or stops the transfer, and removes it from the list. */
+  remove(): void
+}
+
+interface FileChannel {
+  sendFile(file: Blob, options: never): Promise<unknown>
+  readonly on: On<{ file(file: IncomingFile, info: { readonly from: Contact }): void }>
+}
+
+type Options = Pick<SendFileOptions, 'metadata' | 'timeoutMs'> & { readonly to?: To | undefined }
+type Run = (options: { signal: AbortSignal; onProgress(fraction: number): void }) => Promise<object>
+
+/**
+ * Lists a channel's file transfers in both directions, and returns a function that sends a file. Failures appear in the list. Unmounting
+ * stops the transfers, so call this hook in a component that stays on the page.
+ *
+ * @example
+ * const [transfers, sendFile] = useTransfers(room?.channel('files'))
+ * return transfers.map(({ key, name, start }) => <button key={key} onClick={start}>Accept {name}</button>)
+ */
+export function useTransfers(
+  channel: FileChannel | undefined,
+): [readonly FileTransfer[], (file: File, options?: Options) => void] {
+  const [transfers, setTransfers] = useState<readonly FileTransfer[]>([])
+  const [list] = useState(() => new TransferList(setTransfers))
+  useEffect(() => channel?.on('file', (offer, { from }) => list.receive(offer, from)), [channel, list])
+  useEffect(() => () => list.clear(), [list])
+  return [transfers, (file, options = {}) => list.send(channel, file, options)]
+}
+
+class TransferList {
+  readonly #rows = new Map<string, FileTransfer>()
+  readonly #show: (transfers: FileTransfer[]) => void
+  #sent = 0
+
+  constructor(show: (transfers: FileTransfer[]) => void) {
+    this.#show = show
+  }
+
+  receive(offer: IncomingFile, from: Contact): void {
+    const { id, name, size, metadata } = offer
+    const run: Run = async (options) => ({ file: await offer.accept(options) })
+    const row = this.#add({ key: `${from.id} ${id}`, name, size, metadata, from }, run, () => offer.decline())
+    // The user accepted this file before the page was reloaded, so we continue without asking again.
+    if (offer.receivedBytes > 0) row.start()
+  }
+
+  send(channel: FileChannel | undefined, file: File, options: Options): void {
+    const run: Run = async (more) => {
+      if (channel === undefined) throw new TypeError('sendFile: the channel is not open yet')
+      return { results: await channel.sendFile(file, { ...options, ...more } as never) }
+    }
+    const { name, size } = file
+    this.#add({ key: `${this.#sent++}`, name, size, metadata: options.metadata, to: options.to }, run).start()
+  }
+
+  clear(): void {
+    for (const row of this.#rows.values()) row.remove()
+  }
+
+  /** Adds a row. It replaces an earlier offer of the same file, whose later updates are then ignored. */
+  #add(
+    facts: Pick<FileTransfer, 'key' | 'name' | 'size' | 'metadata' | 'from' | 'to'>,
+    run: Run,
+    decline?: () => void,
+  ) {
+    const removed = new AbortController()
+    let isRunning = false
+    const put = (next: FileTransfer) => {
+      row = next
+      this.#show([...this.#rows.set(row.key, row).values()])
+    }
+    const update = (changes: Partial<FileTransfer>) =>
+      this.#rows.get(row.key) === row && put({ ...row, ...changes })
+    const onProgress = (fraction: number) => {
+      const progress = Math.floor(fraction * 100) / 100
+      if (progress !== row.progress || row.state === 'offered') update({ state: 'active', progress })
+    }
+    const start = () => {
+      if (isRunning) return
+      isRunning = true
+      update({ state: facts.from ? 'active' : 'offered', error: undefined })
+      run({ signal: removed.signal, onProgress }).then(
+        (result) => update({ ...result, state: 'done', progress: 1 }),
+        (error) => {
+          isRunning = false
+          update({ state: 'failed', error })
+        },
+      )
+    }
+    const remove = () => {
+      if (row.state === 'offered') decline?.()
+      removed.abort()
+      this.#rows.delete(row.key)
+      this.#show([...this.#rows.values()])
+    }
+    let row: FileTransfer = { ...facts, state: 'offered', progress: 0, start, remove }
+    put(row)
+    return row
+  }
+}

@@ -1,0 +1,93 @@
+// Reads changing values into React. Waypost's objects are mutable, so components never compare them. Each hook selects plain data from its
+// source instead, and keeps the previous result for as long as the new one has the same content.
+
+import { useEffect, useMemo, useRef, useState, useSyncExternalStore } from 'react'
+import type { HookError, Pending } from './types.ts'
+
+/** Calls `changed` whenever the source may have changed. Returns the functions that unsubscribe. */
+export type Watch<Source> = (source: Source, changed: () => void) => readonly (() => void)[]
+
+/** Returns the value of a promise, or its error. A promise is only awaited in an effect, which never runs on a server. */
+export function useResolved<Value>(pending: Pending<Value>): [Value | undefined, HookError | undefined] {
+  const [result, setResult] = useState<{ of: unknown; value?: Value; error?: HookError }>()
+  useEffect(() => {
+    if (!isPromise(pending)) return
+    let isCurrent = true
+    pending.then(
+      (value) => isCurrent && setResult({ of: pending, value }),
+      (error) => isCurrent && setResult({ of: pending, error }),
+    )
+    return () => {
+      isCurrent = false
+    }
+  }, [pending])
+  if (!isPromise(pending)) return [pending, undefined]
+  return result?.of === pending ? [result.value, result.error] : [undefined, undefined]
+}
+
+const isPromise = <Value>(value: Pending<Value>): value is Promise<Value> =>
+  typeof (value as Partial<Promise<Value>> | undefined)?.then === 'function'
+
+/** Returns `select(source)`, and re-renders when its content changes. `watch` is called again only when the source or `key` changes. */
+export function useSelected<Source, Value>(
+  source: Source | undefined,
+  watch: Watch<Source>,
+  select: (source: Source) => Value,
+  key = '',
+): Value | undefined {
+  // biome-ignore lint/correctness/useExhaustiveDependencies: `key` stands for `watch`, which is a new function in each render
+  const store = useMemo(() => {
+    const subscribe = (notify: () => void) => {
+      const changed = () => {
+        store.version++
+        notify()
+      }
+      store.version++ // The source may have changed between rendering and subscribing.
+      const stops = source === undefined ? [] : watch(source, changed)
+      return () => {
+        for (const stop of stops) stop()
+      }
+    }
+    return { subscribe, version: 0, value: undefined as Value | undefined }
+  }, [source, key])
+  // Select once per render and once per change. React would loop forever if a selector's result never compared equal to itself.
+  let selectedAt = -1
+  const snapshot = () => {
+    if (source === undefined || selectedAt === store.version) return store.value
+    selectedAt = store.version
+    const value = select(source)
+    if (!isEqual(value, store.value)) store.value = value
+    return store.value
+  }
+  return useSyncExternalStore(store.subscribe, snapshot, snapshot)
+}
+
+/** Compares arrays, plain objects and dates by their content, and everything else by identity. */
+function isEqual(one: unknown, other: unknown): boolean {
+  if (Object.is(one, other)) return true
+  if (one instanceof Date && other instanceof Date) return one.getTime() === other.getTime()
+  if (!isData(one) || !isData(other) || Array.isArray(one) !== Array.isArray(other)) return false
+  const keys = Object.keys(one)
+  return (
+    keys.length === Object.keys(other).length &&
+    keys.every((key) => key in other && isEqual(one[key], other[key]))
+  )
+}
+
+const isData = (value: unknown): value is Record<string, unknown> =>
+  Array.isArray(value) || (value instanceof Object && Object.getPrototypeOf(value) === Object.prototype)
+
+/** Calls `listener` at an interval, for values that change without an event. Returns a function that stops. */
+export function every(intervalMs: number, listener: () => void): () => void {
+  const timer = setInterval(listener, intervalMs)
+  return () => clearInterval(timer)
+}
+
+/** Returns a ref to the value of the latest committed render. */
+export function useLatest<Value>(value: Value): { readonly current: Value } {
+  const latest = useRef(value)
+  useEffect(() => {
+    latest.current = value
+  })
+  return latest
+}

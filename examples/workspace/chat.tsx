@@ -1,0 +1,36 @@
+// The team chat. Its history is a shared document, so people who come late see it, and messages written offline are sent later.
+// Everyone in the team can edit that document, so the names in it are not verified. Those of direct messages are.
+import type { SharedDocument } from 'waypost/documents'
+import { type DocumentDetails, type HandleStatus, useContent } from 'waypost/react'
+import { Composer, Heading, type Message, Messages, Problem } from './ui.tsx'
+
+const MESSAGES_MAX = 500
+
+export function Chat({
+  chat,
+  status,
+  me,
+}: {
+  chat: SharedDocument | undefined
+  status: HandleStatus & Partial<DocumentDetails>
+  me: string
+}) {
+  const messages = useContent(chat, (doc) => doc.getArray<Message>('messages').toArray())
+  const send = (text: string) => {
+    const list = chat?.doc.getArray<Message>('messages')
+    list?.push([{ id: crypto.randomUUID(), from: me, text, sentAt: Date.now() }])
+    if (list && list.length > MESSAGES_MAX) list.delete(0, list.length - MESSAGES_MAX)
+  }
+  return (
+    <>
+      <Heading title="Team chat">Everyone in the team can read the last {MESSAGES_MAX} messages.</Heading>
+      <Problem error={status.error} />
+      <Messages
+        messages={messages}
+        empty={status.synced ? 'No messages yet. Say hello.' : 'Loading …'}
+        isShared
+      />
+      <Composer label="Message the team" disabled={!chat || status.state === 'closed'} onSend={send} />
+    </>
+  )
+}

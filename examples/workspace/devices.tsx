@@ -1,0 +1,48 @@
+// The user's devices. Removing one takes two steps: our server ends its login, and the edge closes its connections and stops its mail.
+import type { Waypost } from 'waypost'
+import { useDevices } from 'waypost/react'
+import { type Device, removeDevice } from 'waypost/users'
+import { api, Heading, Problem, timeOf, useAction } from './ui.tsx'
+
+export function Devices({ waypost }: { waypost: Waypost }) {
+  const [devices, { error, refresh }] = useDevices(waypost)
+  const [remove, removing] = useAction(async ({ id, loginId }: Device) => {
+    await api('DELETE', `/api/logins/${loginId}`)
+    await removeDevice(waypost, id)
+    refresh()
+  })
+  return (
+    <>
+      <Heading title="Your devices">
+        A device that you remove is signed out, and gets nothing new. It keeps what it already has.
+      </Heading>
+      <Problem error={removing.error ?? error} />
+      {devices === undefined && <p className="empty">Loading …</p>}
+      <ul className="stack">
+        {devices?.map((device) => (
+          <li key={device.id} className="card row">
+            <span className="grow">
+              <b>{device.name}</b>
+              <br />
+              <small>
+                Added {timeOf(device.enrolledAt)} · last seen {timeOf(device.seenAt)}
+              </small>
+            </span>
+            {device.isCurrent ? (
+              <span className="badge">This device</span>
+            ) : (
+              <button
+                type="button"
+                className="danger"
+                disabled={removing.isPending}
+                onClick={() => remove(device)}
+              >
+                Remove
+              </button>
+            )}
+          </li>
+        ))}
+      </ul>
+    </>
+  )
+}

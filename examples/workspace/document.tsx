@@ -1,0 +1,120 @@
+// A shared document with a TipTap editor and a list of members. It works offline, and the edge cannot read it.
+import { Editor } from '@tiptap/core'
+import Collaboration from '@tiptap/extension-collaboration'
+import Caret from '@tiptap/extension-collaboration-caret'
+import StarterKit from '@tiptap/starter-kit'
+import { useEffect, useRef } from 'react'
+import type { Waypost } from 'waypost'
+import type { Member, Role, SharedDocument } from 'waypost/documents'
+import { useDocument } from 'waypost/react'
+import { person, TEAM } from './team.ts'
+import { Avatar, Heading, Problem, useAction } from './ui.tsx'
+
+const SAVED = { memory: 'Saving …', device: 'Saved on this device', edge: 'Saved' }
+const ROLES = { admin: 'Owner', write: 'Can edit', read: 'Can read' }
+
+export function DocumentView({
+  waypost,
+  nameOrUrl,
+  title,
+  me,
+}: {
+  waypost: Waypost
+  nameOrUrl: string
+  title: string
+  me: string
+}) {
+  const [page, { state, error, role, saved, members = [] }] = useDocument(waypost, nameOrUrl)
+  const isClosed = state === 'closed'
+  return (
+    <>
+      <Heading title={title}>{isClosed ? 'Closed' : saved ? SAVED[saved] : 'Opening …'}</Heading>
+      <Problem error={error} />
+      {page && (
+        <div className="document">
+          <TextEditor page={page} me={me} isEditable={!isClosed && role !== undefined && role !== 'read'} />
+          {!isClosed && <Members page={page} members={members} isAdmin={role === 'admin'} />}
+        </div>
+      )}
+    </>
+  )
+}
+
+function TextEditor({ page, me, isEditable }: { page: SharedDocument; me: string; isEditable: boolean }) {
+  const element = useRef<HTMLDivElement>(null)
+  useEffect(() => {
+    const { name, color } = person(me)
+    const editor = new Editor({
+      element: element.current,
+      editable: isEditable,
+      editorProps: { attributes: { role: 'textbox', 'aria-label': 'Document', 'aria-multiline': 'true' } },
+      extensions: [
+        StarterKit.configure({ undoRedo: false }), // Collaboration has its own undo.
+        Collaboration.configure({ document: page.doc }),
+        Caret.configure({ provider: page, user: { name, color } }),
+      ],
+    })
+    return () => editor.destroy()
+  }, [page, me, isEditable])
+  return (
+    <div data-anchor={page.id}>
+      <div ref={element} />
+    </div>
+  )
+}
+
+function Members({ page, members, isAdmin }: { page: SharedDocument; members: Member[]; isAdmin: boolean }) {
+  const [change, { isPending, error }] = useAction((action: () => Promise<unknown>) => action())
+  const others = TEAM.filter(({ id }) => !members.some(({ userId }) => userId === id))
+  const add = (form: FormData) =>
+    change(() => page.members.add({ userId: String(form.get('userId')) }, form.get('role') as Role))
+  return (
+    <section className="card stack" aria-label="Members">
+      <h2>Members</h2>
+      <ul className="stack">
+        {members.map(({ id, userId, role }) => (
+          <li key={id} className="row">
+            <Avatar userId={userId} />
+            <span className="grow">
+              {person(userId).name}
+              <br />
+              <small>{ROLES[role]}</small>
+            </span>
+            {isAdmin && role !== 'admin' && (
+              <button
+                type="button"
+                className="danger"
+                aria-label={`Remove ${person(userId).name}`}
+                disabled={isPending}
+                onClick={() => change(() => page.members.remove(id))}
+              >
+                Remove
+              </button>
+            )}
+          </li>
+        ))}
+      </ul>
+      {isAdmin && others.length > 0 && (
+        <form className="stack" action={add}>
+          <div className="row">
+            <select name="userId" className="grow" aria-label="Person">
+              {others.map(({ id, name }) => (
+                <option key={id} value={id}>
+                  {name}
+                </option>
+              ))}
+            </select>
+            <select name="role" aria-label="Role">
+              <option value="write">{ROLES.write}</option>
+              <option value="read">{ROLES.read}</option>
+            </select>
+          </div>
+          <button type="submit" className="primary" disabled={isPending}>
+            Share
+          </button>
+        </form>
+      )}
+      <Problem error={error} />
+    </section>
+  )
+}

@@ -1,0 +1,108 @@
+// File transfer, straight from one device to another. A transfer pauses during an outage, and continues after the recipient reloads.
+import { useEffect, useState } from 'react'
+import type { Contact, Room } from 'waypost'
+import { type FileTransfer, usePeers } from 'waypost/react'
+import { type Presence, person } from './team.ts'
+import { Heading, Problem } from './ui.tsx'
+
+interface Props {
+  room: Room<Presence> | undefined
+  transfers: readonly FileTransfer[]
+  sendFile(file: File, options: { to: Contact }): void
+}
+
+export function Files({ room, transfers, sendFile }: Props) {
+  const peers = usePeers(room, ({ id, userId, connectionId, presence }) => ({
+    id,
+    userId,
+    connectionId,
+    device: presence.device,
+  }))
+  const send = (form: FormData) => {
+    const to = peers.find(({ connectionId }) => connectionId === form.get('to'))
+    if (to) sendFile(form.get('file') as File, { to })
+  }
+  return (
+    <>
+      <Heading title="Files">
+        Send a file of any size to a device that is online. Interrupted transfers continue by themselves.
+      </Heading>
+      <form className="card row wrap" action={send}>
+        <input type="file" name="file" aria-label="File" required />
+        <select name="to" aria-label="Recipient" required>
+          {peers.length === 0 && <option value="">Nobody else is online</option>}
+          {peers.map(({ connectionId, userId, device }) => (
+            <option key={connectionId} value={connectionId}>
+              {person(userId).name}’s {device}
+            </option>
+          ))}
+        </select>
+        <button type="submit" className="primary" disabled={peers.length === 0}>
+          Send file
+        </button>
+      </form>
+      {transfers.length === 0 && <p className="empty">Files that you send or receive appear here.</p>}
+      <ul className="stack">
+        {transfers.toReversed().map((transfer) => (
+          <Transfer key={transfer.key} {...transfer} />
+        ))}
+      </ul>
+    </>
+  )
+}
+
+const sizeOf = (bytes: number) =>
+  bytes < 1e6 ? `${Math.ceil(bytes / 1e3)} kB` : `${(bytes / 1e6).toFixed(1)} MB`
+
+function Transfer({ name, size, from, to, state, progress, file, error, start, remove }: FileTransfer) {
+  const status = {
+    offered: from ? 'Waiting for you' : 'Waiting for an answer',
+    active: `${Math.round(progress * 100)}%`,
+    done: from ? 'Received' : 'Sent',
+    failed: 'Failed',
+  }
+  return (
+    <li className="card stack">
+      <div className="row wrap">
+        <span className="grow">
+          <b>{name}</b>
+          <br />
+          <small>
+            {sizeOf(size)} · {from ? 'from' : 'to'} {person((from ?? (to as Contact)).userId).name} ·{' '}
+            {status[state]}
+          </small>
+        </span>
+        {state === (from ? 'offered' : 'failed') && (
+          <button type="button" className="primary" onClick={start}>
+            {from ? 'Accept' : 'Send again'}
+          </button>
+        )}
+        {file && <SaveLink file={file} />}
+        <button type="button" onClick={remove}>
+          {state === 'done' || state === 'failed'
+            ? 'Clear'
+            : from && state === 'offered'
+              ? 'Decline'
+              : 'Cancel'}
+        </button>
+      </div>
+      {state === 'active' && <progress value={progress} aria-label={name} />}
+      <Problem error={error} />
+    </li>
+  )
+}
+
+function SaveLink({ file }: { file: File }) {
+  const [url, setUrl] = useState<string>()
+  useEffect(() => {
+    // The sender chooses the file's type. As HTML, the file could run scripts on our origin if the user opened it in a tab.
+    const url = URL.createObjectURL(file.slice(0, file.size, 'application/octet-stream'))
+    setUrl(url)
+    return () => URL.revokeObjectURL(url)
+  }, [file])
+  return (
+    <a className="button primary" href={url} download={file.name}>
+      Save
+    </a>
+  )
+}

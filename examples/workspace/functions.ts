@@ -1,0 +1,85 @@
+// The application's server. It signs users in, and gives their browsers tokens and identity secrets.
+//
+// DEMO LOGIN: `/api/login` believes whoever claims to be Ada. Replace that route with your own login before you deploy. The other routes
+// are what a real server does too.
+//
+// `npx waypost init` puts the three secrets into .dev.vars. For a deploy, set each with `npx wrangler secret put NAME --name my-app`.
+import { Hono } from 'hono'
+import { deleteCookie, getCookie, setCookie } from 'hono/cookie'
+import { createIdentitySecret, createToken } from 'waypost/token'
+import { type Login, TEAM } from './team.ts'
+
+interface Env {
+  readonly TOKEN_SECRET: string
+  /** Every user's keys follow from this secret, so never change it. */
+  readonly IDENTITY_SECRET: string
+  readonly CHAT_PASSWORD: string
+  /** Workers KV. A deletion can take a minute to reach other locations. */
+  readonly LOGINS: {
+    get(key: string): Promise<string | null>
+    put(key: string, value: string, options: { expirationTtl: number }): Promise<void>
+    delete(key: string): Promise<void>
+  }
+}
+
+const LOGIN_SECONDS = 30 * 24 * 3600
+
+/** A login's id is the hash of its cookie. The user's other devices see the id, but cannot sign in with it. */
+async function loginIdOf(cookie: string): Promise<string> {
+  const hash = new Uint8Array(await crypto.subtle.digest('SHA-256', new TextEncoder().encode(cookie)))
+  return Array.from(hash.slice(0, 16), (byte) => byte.toString(16).padStart(2, '0')).join('')
+}
+
+const app = new Hono<{ Bindings: Env; Variables: { userId: string; loginId: string } }>().basePath('/api')
+
+app.post('/login', async (c) => {
+  const { userId } = await c.req.json<{ userId: string }>()
+  if (!TEAM.some(({ id }) => id === userId)) return c.text('There is no such user.', 403)
+  const cookie = crypto.randomUUID()
+  await c.env.LOGINS.put(await loginIdOf(cookie), userId, { expirationTtl: LOGIN_SECONDS })
+  const secure = new URL(c.req.url).protocol === 'https:'
+  setCookie(c, 'login', cookie, { httpOnly: true, secure, sameSite: 'Strict', maxAge: LOGIN_SECONDS })
+  return c.json({ userId, chatPassword: c.env.CHAT_PASSWORD } satisfies Login)
+})
+
+// All routes below need a login. Status 401 tells the client to stop, whereas it retries after other errors.
+app.use(async (c, next) => {
+  const loginId = await loginIdOf(getCookie(c, 'login') ?? '')
+  const userId = await c.env.LOGINS.get(loginId)
+  if (userId === null) return c.text('Sign in first.', 401)
+  c.set('userId', userId)
+  c.set('loginId', loginId)
+  c.header('Cache-Control', 'no-store')
+  return next()
+})
+
+app.get('/token', async (c) => {
+  const { userId, loginId } = c.var
+  return c.text(
+    await createToken(c.env.TOKEN_SECRET, {
+      userId,
+      loginId,
+      rooms: ['team'],
+      rights: ['join', 'send', 'presence', 'mail'],
+    }),
+  )
+})
+
+app.get('/identity-secret', async (c) =>
+  c.text(await createIdentitySecret(c.env.IDENTITY_SECRET, { userId: c.var.userId })),
+)
+
+app.post('/logout', async (c) => {
+  await c.env.LOGINS.delete(c.var.loginId)
+  deleteCookie(c, 'login')
+  return c.body(null, 204)
+})
+
+// Ends the login of another device. Otherwise a removed device could get a new token and add itself again.
+app.delete('/logins/:id', async (c) => {
+  if ((await c.env.LOGINS.get(c.req.param('id'))) === c.var.userId)
+    await c.env.LOGINS.delete(c.req.param('id'))
+  return c.body(null, 204)
+})
+
+export default app

@@ -1,0 +1,79 @@
+// A team workspace with logins, cursors, chat, shared documents, direct messages and file transfer. Start reading here: this file signs the
+// user in and connects, workspace.tsx lays out the page, and each view has its own file.
+import { StrictMode, useState } from 'react'
+import { createRoot } from 'react-dom/client'
+import { useWaypost } from 'waypost/react'
+import { type Login, TEAM } from './team.ts'
+import { Avatar, api, Problem, useAction } from './ui.tsx'
+import { Workspace } from './workspace.tsx'
+
+// `npx waypost deploy` writes sw.js, with which the page starts without a network.
+if (import.meta.env.PROD) navigator.serviceWorker?.register('/sw.js')
+
+function App() {
+  // The page remembers who is signed in, so that it can start offline. The server trusts only its cookie.
+  const [login, setLogin] = useState<Login | null>(() => JSON.parse(localStorage.login ?? 'null'))
+  const remember = (login: Login | null) => {
+    localStorage.login = JSON.stringify(login)
+    setLogin(login)
+  }
+  return login ? (
+    <SignedIn login={login} onSignedOut={() => remember(null)} />
+  ) : (
+    <SignIn onSignedIn={remember} />
+  )
+}
+
+function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void }) {
+  const [waypost, { state, error }] = useWaypost('/edge', {
+    token: () => fetch('/api/token'),
+    identity: { name: login.userId, secret: () => fetch('/api/identity-secret') },
+  })
+  const [signOut, signingOut] = useAction(async (discardUnsent: boolean) => {
+    await waypost?.signOut({ discardUnsent })
+    await api('POST', '/api/logout')
+    onSignedOut()
+  })
+  if (waypost) return <Workspace waypost={waypost} login={login} signOut={signOut} signingOut={signingOut} />
+  const isOver = state === 'closed' && !signingOut.isPending
+  return (
+    <main className="welcome card stack">
+      <h1>{isOver ? 'You are signed out' : signingOut.isPending ? 'Signing out …' : 'Connecting …'}</h1>
+      {!signingOut.isPending && <Problem error={signingOut.error ?? error} />}
+      {isOver && (
+        <button type="button" className="primary" onClick={onSignedOut}>
+          Sign in again
+        </button>
+      )}
+    </main>
+  )
+}
+
+function SignIn({ onSignedIn }: { onSignedIn(login: Login): void }) {
+  const [signIn, { isPending, error }] = useAction(async (userId: string) => {
+    onSignedIn(await (await api('POST', '/api/login', { userId })).json())
+  })
+  return (
+    <main className="welcome card stack">
+      <h1>Sign in to Workspace</h1>
+      <p className="muted">
+        Use a private window or another browser to be a second person, or a second device.
+      </p>
+      {TEAM.map(({ id, name }) => (
+        <button key={id} type="button" disabled={isPending} onClick={() => signIn(id)}>
+          <Avatar userId={id} /> Continue as {name}
+        </button>
+      ))}
+      <Problem error={error} />
+      <p className="notice">
+        This is a demo login without passwords. Replace it in functions.ts before you deploy.
+      </p>
+    </main>
+  )
+}
+
+createRoot(document.getElementById('root') as HTMLElement).render(
+  <StrictMode>
+    <App />
+  </StrictMode>,
+)
