@@ -12,6 +12,16 @@ import { INSTALL_SCRIPTS, npmInstall, OWN_PACKAGE, testedVersion } from './tools
 /** These tools are pinned to the versions that Waypost is tested with, because npm would choose older ones when it runs on an old Node. */
 const TOOLS = ['miniflare', 'node', 'vite', 'wrangler']
 
+const TYPESCRIPT_TOOLS = ['typescript', '@types/react', '@types/react-dom']
+
+/** The secrets that the examples' servers need. */
+const SECRETS: Readonly<Record<string, readonly string[]>> = {
+  functions: ['JWT_SECRET'],
+  'live-audience': ['TOKEN_SECRET'],
+  'protected-room': ['TOKEN_SECRET'],
+  workspace: ['TOKEN_SECRET', 'IDENTITY_SECRET', 'CHAT_PASSWORD'],
+}
+
 const IGNORED = ['node_modules/', 'dist/', '.waypost/', '.wrangler/', '.dev.vars']
 
 /** Writes the files of the example, then installs what they need. Throws if any of the example's files already exists in the folder. */
@@ -28,10 +38,10 @@ export function init(project: Project, example: string): void {
       'Choose a new folder: `npx waypost init my-app`.',
     )
   cpSync(source, folder, { recursive: true })
-  writePackageJson(project, packagesImportedBy(source))
+  const tools = existsSync(join(source, 'tsconfig.json')) ? [...TOOLS, ...TYPESCRIPT_TOOLS] : TOOLS
+  writePackageJson(project, packagesImportedBy(source), tools)
   if (existsSync(join(source, 'worker.js')) && !project.hasWorker) writeWorkerConfig(project)
-  if (['protected-room', 'live-audience'].includes(example)) ensureDevVars(folder, ['TOKEN_SECRET'])
-  if (example === 'functions') ensureDevVars(folder, ['JWT_SECRET'])
+  if (example in SECRETS) ensureDevVars(folder, SECRETS[example])
   if (!existsSync(join(folder, '.gitignore')))
     writeFileSync(join(folder, '.gitignore'), `${IGNORED.join('\n')}\n`)
   process.stdout.write('Installing Vite, wrangler and Node. This downloads several hundred megabytes …\n')
@@ -55,7 +65,11 @@ function packagesImportedBy(example: string): string[] {
   return [...imports].map(([, name = '']) => name).filter((name) => name !== 'waypost')
 }
 
-function writePackageJson({ folder, name }: Project, packages: readonly string[]): void {
+function writePackageJson(
+  { folder, name }: Project,
+  packages: readonly string[],
+  tools: readonly string[],
+): void {
   const own: PackageJson & { private?: true } = readPackageJson(folder) ?? { private: true }
   // Packages that the application already has keep their versions.
   const isMissing = (name: string) => !(name in { ...own.dependencies, ...own.devDependencies })
@@ -71,7 +85,7 @@ function writePackageJson({ folder, name }: Project, packages: readonly string[]
       ...versionsOf(packages),
       ...own.dependencies,
     },
-    devDependencies: { ...versionsOf(TOOLS), ...own.devDependencies },
+    devDependencies: { ...versionsOf(tools), ...own.devDependencies },
     allowScripts: { ...INSTALL_SCRIPTS, ...own.allowScripts },
   }
   writeFileSync(join(folder, 'package.json'), `${JSON.stringify(merged, null, 2)}\n`)

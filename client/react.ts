@@ -8,7 +8,6 @@ import type { Agreement, AgreementOptions } from './agreement/index.ts'
 import { connect } from './connect.ts'
 import type { ConnectOptions, Room, Waypost, WaypostError } from './core/api.ts'
 import { loadFailed } from './core/base/lazy-code.ts'
-import type { Device } from './core/identity/encrypted-storage.ts'
 import type { DocumentOptions, ListedDocument, Member, SharedDocument } from './documents/index.ts'
 import {
   type Follow,
@@ -21,6 +20,7 @@ import {
   useSelected,
 } from './react/index.ts'
 import type { Topic, TopicOptions } from './topics/index.ts'
+import type { Device } from './users/index.ts'
 
 export {
   type FileTransfer,

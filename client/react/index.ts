@@ -1,11 +1,21 @@
 // React hooks for the core: the client, rooms, presence and channels. client/react.ts adds the hooks of the optional features.
 
 import { useCallback, useEffect, useRef } from 'react'
-import type { Channel, Fields, JoinOptions, Peer, RoomChannel, Status } from '../core/api.ts'
-import type { ChannelOptions, On, Room, Waypost } from '../core/index.ts'
+import type {
+  Channel,
+  ChannelOptions,
+  Fields,
+  JoinOptions,
+  On,
+  Peer,
+  Room,
+  RoomChannel,
+  Status,
+  Waypost,
+} from '../index.ts'
 import type { HandleStatus, HookError, Pending } from './types.ts'
 import { type Kind, useHandle } from './use-handle.ts'
-import { every, useLatest, useResolved, useSelected } from './values.ts'
+import { useLatest, useResolved, useSelected } from './values.ts'
 
 export type { HandleStatus, HookError, ListStatus, Pending } from './types.ts'
 export { type Follow, type Kind, useHandle, useList } from './use-handle.ts'
@@ -51,10 +61,10 @@ export function useStatus<Selected = Omit<Status, 'report'>>(
 ): [Selected | undefined, { readonly error: HookError | undefined }] {
   const [client, error] = useResolved(waypost)
   const read = select ?? (({ report: _, ...status }: Status) => status as Selected)
-  const watch = (client: Waypost, changed: () => void) => [
-    client.on('status', changed),
-    every(MEASURE_MS, changed),
-  ]
+  const watch = (client: Waypost, changed: () => void) => {
+    const timer = setInterval(changed, MEASURE_MS)
+    return [client.on('status', changed), () => clearInterval(timer)]
+  }
   return [useSelected(client, watch, (client) => read(client.status())), { error }]
 }
 
@@ -96,16 +106,11 @@ export function usePeers<Presence extends object, Selected = Peer<Presence>>(
   room: Room<Presence> | undefined,
   select?: (peer: Peer<Presence>) => Selected,
 ): Selected[] {
-  const watch = (room: Room<Presence>, changed: () => void) => [
-    ...PEER_EVENTS.map((event) => room.on(event, changed)),
-    every(MEASURE_MS, changed),
-  ]
-  // `via` and `roundTripMs` are getters. Copying their values lets us notice when they change.
-  const copies = ({ peers }: Room<Presence>) =>
-    peers.map((peer) => ({ ...peer, via: peer.via, roundTripMs: peer.roundTripMs }))
+  const watch = (room: Room<Presence>, changed: () => void) =>
+    PEER_EVENTS.map((event) => room.on(event, changed))
   return (
-    useSelected(room, watch, (room) =>
-      copies(room).map((peer) => (select ? select(peer) : (peer as Selected))),
+    useSelected(room, watch, ({ peers }) =>
+      peers.map((peer) => (select ? select(peer) : (peer as Selected))),
     ) ?? NOBODY
   )
 }

@@ -1,8 +1,7 @@
 // Turns the file offers, progress reports and results of a channel into a list that a component can render.
 
 import { useEffect, useState } from 'react'
-import type { IncomingFile } from '../core/api.ts'
-import type { Contact, FileResult, On, SendFileOptions, To } from '../core/index.ts'
+import type { Contact, FileResult, IncomingFile, On, SendFileOptions, To } from '../index.ts'
 import type { HookError } from './types.ts'
 
 /** A file that we are sending or that was offered to us. */

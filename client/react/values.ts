@@ -77,12 +77,6 @@ function isEqual(one: unknown, other: unknown): boolean {
 const isData = (value: unknown): value is Record<string, unknown> =>
   Array.isArray(value) || (value instanceof Object && Object.getPrototypeOf(value) === Object.prototype)
 
-/** Calls `listener` at an interval, for values that change without an event. Returns a function that stops. */
-export function every(intervalMs: number, listener: () => void): () => void {
-  const timer = setInterval(listener, intervalMs)
-  return () => clearInterval(timer)
-}
-
 /** Returns a ref to the value of the latest committed render. */
 export function useLatest<Value>(value: Value): { readonly current: Value } {
   const latest = useRef(value)

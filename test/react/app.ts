@@ -1,6 +1,6 @@
 // A page with React components, which tests mount in Chromium.
 
-import { Component, createElement as h, type ReactNode, StrictMode, useState } from 'react'
+import { Activity, createElement as h, StrictMode, useState } from 'react'
 import { createRoot, type Root } from 'react-dom/client'
 import { connect } from '../../client/index.ts'
 import { useListener, usePeers, usePresence, useRoom } from '../../client/react/index.ts'
@@ -13,16 +13,6 @@ interface Cursor {
 /** How often each component has rendered. */
 export const renders = { names: 0 }
 
-class Boundary extends Component<{ readonly children: ReactNode }> {
-  override state: { readonly code?: string } = {}
-
-  static getDerivedStateFromError = ({ code }: { readonly code: string }) => ({ code })
-
-  override render(): ReactNode {
-    return this.state.code === undefined ? this.props.children : h('p', { id: 'error' }, this.state.code)
-  }
-}
-
 export interface AppOptions {
   readonly edge: string
   readonly room: string
@@ -31,12 +21,15 @@ export interface AppOptions {
 
 let root: Root | undefined
 
+/** A new key replaces the components. Hiding and showing them runs their effects again but keeps their state, as a hot reload does. */
+export let rerender: (key: string, mode?: 'visible' | 'hidden') => void
+
 /** Mounts the app in StrictMode, which mounts each component twice. */
 export function mount({ edge, room, name }: AppOptions): void {
   const waypost = connect(edge, { joinTimeoutMs: 3_000 })
 
   function Cursors() {
-    const joined = useRoom<Cursor>(waypost, room, { presence: { name } })
+    const [joined, { state, error }] = useRoom<Cursor>(waypost, room, { presence: { name } })
     const [presence, update] = usePresence(joined)
     const peers = usePeers(joined)
     const [heard, setHeard] = useState<readonly string[]>([])
@@ -49,7 +42,7 @@ export function mount({ edge, room, name }: AppOptions): void {
       const [to] = peers
       if (to !== undefined) setHeard([...heard, String(await chat?.request('hello', { to }))])
     }
-    if (joined === undefined) return h('p', { id: 'joining' }, 'Joining')
+    if (joined === undefined) return h('p', { id: 'joining' }, `${state} ${error?.code}`)
     return h(
       'main',
       null,
@@ -67,12 +60,20 @@ export function mount({ edge, room, name }: AppOptions): void {
 
   function Names() {
     renders.names++
-    const names = usePeers(useRoom<Cursor>(waypost, room), (peer) => peer.presence.name)
-    return h('p', { id: 'names' }, names.join())
+    const names = usePeers(useRoom<Cursor>(waypost, room)[0], ({ presence }) => ({ name: presence.name }))
+    return h('p', { id: 'names' }, names.map(({ name }) => name).join())
   }
 
   root = createRoot(document.body)
-  root.render(h(StrictMode, null, h(Boundary, null, h(Cursors), h(Names))))
+  rerender = (key, mode = 'visible') =>
+    root?.render(
+      h(
+        StrictMode,
+        null,
+        h(Activity, { key, mode, children: [h(Cursors, { key: 1 }), h(Names, { key: 2 })] }),
+      ),
+    )
+  rerender('first')
 }
 
 /** Mounts a component that joins the room with the password typed into its input field. */
@@ -81,19 +82,20 @@ export function mountWithPassword({ edge, room, name }: AppOptions): void {
 
   function Protected() {
     const [password, setPassword] = useState('first')
-    const joined = useRoom<Cursor>(waypost, room, { password, presence: { name } })
+    const [joined, { state, error, retry }] = useRoom<Cursor>(waypost, room, { password, presence: { name } })
     const names = usePeers(joined, (peer) => peer.presence.name)
     const onChange = ({ target }: { readonly target: HTMLInputElement }) => setPassword(target.value)
     return h(
       'main',
       null,
       h('input', { onChange }),
-      h('p', { id: 'state' }, [joined?.state, password, ...names].join()),
+      h('p', { id: 'state' }, [state, password, ...names].join()),
+      error && h('button', { id: 'error', type: 'button', onClick: retry }, error.code),
     )
   }
 
   root = createRoot(document.body)
-  root.render(h(StrictMode, null, h(Boundary, null, h(Protected))))
+  root.render(h(StrictMode, null, h(Protected)))
 }
 
 export function unmount(): void {

@@ -55,7 +55,7 @@ describe('components in a room', () => {
     await shows(bob, 'peers', '')
   })
 
-  it('rejoin with a new password, and report a wrong password to the error boundary', {
+  it('rejoin with a new password, and report a wrong password as state', {
     tags: ['slow'],
   }, async () => {
     const room = newRoom()
@@ -65,10 +65,36 @@ describe('components in a room', () => {
     await ada.getByText('joined,first').waitFor()
     await ada.fill('input', 'second')
     await ada.getByText('joined,second').waitFor()
-    await (await openClient(edge.url)).join(room, { password: 'second', presence: { name: 'Bob' } })
+    const bob = await (await openClient(edge.url)).join(room, {
+      password: 'second',
+      presence: { name: 'Bob' },
+    })
     await ada.getByText('joined,second,Bob').waitFor()
     await ada.fill('input', 'third')
     expect(await ada.locator('#error').textContent()).toBe('wrong-password')
+    await bob.close()
+    await ada.click('#error')
+    await ada.getByText('connected,third').waitFor()
+  })
+
+  it('stay in the room when other components replace them, and return when their effects run again', {
+    tags: ['slow'],
+  }, async () => {
+    const name = newRoom()
+    const bob = await (await openClient(edge.url)).join(name)
+    const events: string[] = []
+    for (const event of ['join', 'leave'] as const) bob.on(event, () => events.push(event))
+    const ada = await open('Ada', name)
+    await ada.click('#move')
+    await ada.evaluate(() => app.rerender('second'))
+    await ada.click('#move')
+    await expect.poll(() => bob.peers[0]?.presence.x).toBe(2)
+    expect(events).toEqual(['join'])
+    await ada.evaluate(() => app.rerender('second', 'hidden'))
+    await expect.poll(() => events).toEqual(['join', 'leave'])
+    await ada.evaluate(() => app.rerender('second'))
+    await ada.click('#move')
+    await expect.poll(() => bob.peers[0]?.presence.x).toBe(1)
   })
 
   it('re-render only when the value that they select changes', { tags: ['slow'] }, async () => {
@@ -105,7 +131,7 @@ describe('components in a room', () => {
     await page.evaluate((options) => app.mount(options), { edge: proxy.url, room: newRoom(), name: 'Ada' })
     // The first join times out before its socket does, so a second socket shows that the hook has started another join.
     await expect.poll(() => sockets).toBeGreaterThan(1)
-    await shows(page, 'joining', 'Joining')
+    await shows(page, 'joining', 'connecting edge-unreachable')
     proxy.speak()
     await shows(page, 'me', 'Ada 0')
   })

@@ -1,0 +1,253 @@
+// Uses examples/workspace the way two people with two devices each would, against its own server and the built package. The tests are one
+// story, and each continues where the previous one ended.
+// @module-tag slow
+
+import { createHash, randomBytes } from 'node:crypto'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { join } from 'node:path'
+import type { Page } from 'playwright-core'
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import { newSecret } from '../../cli/dev-vars.ts'
+import { TestBrowser } from '../support/browser.ts'
+import { FlakyProxy } from '../support/flaky-proxy.ts'
+import { ExampleApp } from './example-app.ts'
+
+const FILE_BYTES = 200_000_000
+const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
+
+interface Device {
+  readonly page: Page
+  /** The device's connection to the server. */
+  readonly network: FlakyProxy
+}
+
+let app: ExampleApp
+let browser: TestBrowser
+let server: Awaited<ReturnType<ExampleApp['dev']>>
+const devices: Device[] = []
+const pageErrors: Error[] = []
+let [adaLaptop, adaPhone, bobLaptop, bobPhone] = [] as unknown as [Device, Device, Device, Device]
+
+beforeAll(async () => {
+  app = new ExampleApp('workspace')
+  app.write(
+    '.dev.vars',
+    ['TOKEN_SECRET', 'IDENTITY_SECRET', 'CHAT_PASSWORD'].map((name) => `${name}=${newSecret()}\n`).join(''),
+  )
+  await app.run('vite', 'build')
+  // Without WebRTC, a device that loses its connection to the server is really offline.
+  ;[server, browser] = await Promise.all([app.dev('dist'), TestBrowser.launch({ webrtcBlocked: true })])
+})
+afterAll(async () => {
+  await Promise.all([browser?.close(), server?.stop(), ...devices.map(({ network }) => network.close())])
+  app?.remove()
+})
+
+const button = ({ page }: Device, name: string) => page.getByRole('button', { name, exact: true })
+const shows = ({ page }: Device, text: string | RegExp) =>
+  page.locator('main').getByText(text).first().waitFor()
+const hasStatus = ({ page }: Device, text: string) => page.getByRole('status').getByText(text).waitFor()
+
+async function signIn(name: string, width: number): Promise<Device> {
+  const device = {
+    page: await browser.emptyPage(),
+    network: await FlakyProxy.before(Number(new URL(server.url).port)),
+  }
+  devices.push(device)
+  device.page.setDefaultTimeout(60_000)
+  device.page.on('pageerror', (error) => pageErrors.push(error))
+  await device.page.setViewportSize({ width, height: 760 })
+  await device.page.goto(device.network.url)
+  await button(device, `Continue as ${name}`).click()
+  await hasStatus(device, 'Online')
+  return device
+}
+
+async function openMenu({ page }: Device): Promise<void> {
+  const menu = page.getByRole('button', { name: 'Menu', expanded: false })
+  if (await menu.isVisible()) await menu.click()
+}
+
+async function goTo(device: Device, name: string): Promise<void> {
+  await openMenu(device)
+  await device.page.getByRole('link', { name: new RegExp(`^${name}`) }).click()
+  await device.page.getByRole('heading', { name, level: 1 }).waitFor()
+}
+
+async function write({ page }: Device, field: string, text: string): Promise<void> {
+  await page.getByRole('textbox', { name: field }).fill(text)
+  await page.keyboard.press('Enter')
+}
+
+async function goOffline(device: Device): Promise<void> {
+  device.network.refuse()
+  device.network.cut()
+  await hasStatus(device, 'Offline')
+}
+
+async function goOnline(device: Device): Promise<void> {
+  device.network.recover()
+  await hasStatus(device, 'Online')
+}
+
+/** Checks accessibility and width in both themes. Set WAYPOST_SCREENSHOTS to a folder to see the pages. */
+async function looksRight({ page }: Device, name: string): Promise<void> {
+  await page.evaluate(AXE)
+  for (const colorScheme of ['dark', 'light'] as const) {
+    await page.emulateMedia({ colorScheme })
+    const folder = process.env.WAYPOST_SCREENSHOTS
+    if (folder) await page.screenshot({ path: join(folder, `${name}-${colorScheme}.png`) })
+    const violations =
+      'axe.run().then(({ violations }) => violations.map(({ id, nodes }) => id + " " + nodes[0].html))'
+    expect.soft(await page.evaluate(violations)).toEqual([])
+  }
+  expect(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth)).toBe(true)
+}
+
+it('shows the chat history to devices that sign in later, and cursors at the same message on any screen', async () => {
+  adaLaptop = await signIn('Ada', 1280)
+  await write(adaLaptop, 'Message the team', 'Welcome, everyone')
+  bobLaptop = await signIn('Bob', 1280)
+  await write(bobLaptop, 'Message the team', 'Glad to be here')
+  ;[adaPhone, bobPhone] = [await signIn('Ada', 390), await signIn('Bob', 390)]
+  for (const device of devices)
+    for (const text of ['Welcome, everyone', 'Glad to be here']) await shows(device, text)
+  await adaLaptop.page.getByRole('listitem').filter({ hasText: 'Glad to be here' }).hover()
+  const cursor = bobPhone.page
+    .getByRole('listitem')
+    .filter({ hasText: 'Glad to be here' })
+    .locator('.cursor', { hasText: 'Ada' })
+  await expect.poll(() => cursor.getAttribute('style')).toMatch(/left: (49|50)[\d.]*%/)
+  await looksRight(bobPhone, 'chat-phone')
+  await looksRight(bobLaptop, 'chat')
+})
+
+it("delivers a direct message to each of Bob's devices once, although one is offline, and shows the receipt", async () => {
+  await goOffline(bobPhone)
+  await goTo(adaLaptop, 'Bob')
+  await write(adaLaptop, 'Message Bob', 'Lunch at noon?')
+  await goTo(bobLaptop, 'Ada')
+  await goTo(adaPhone, 'Bob')
+  for (const device of [bobLaptop, adaPhone]) await shows(device, 'Lunch at noon?')
+  for (const device of [adaLaptop, adaPhone]) await shows(device, /· Delivered/)
+  await goOnline(bobPhone)
+  await goTo(bobPhone, 'Ada')
+  await shows(bobPhone, 'Lunch at noon?')
+  expect(await bobPhone.page.getByRole('listitem').count()).toBe(1)
+})
+
+it('sends what was written offline once the device is back, even after a reload', async () => {
+  await goOffline(adaLaptop)
+  await write(adaLaptop, 'Message Bob', 'Written on the train')
+  await shows(adaLaptop, 'Not delivered yet')
+  await looksRight(adaLaptop, 'messages-offline')
+  await adaLaptop.page.reload()
+  await shows(adaLaptop, 'Written on the train')
+  await goTo(adaLaptop, 'Team chat')
+  await shows(adaLaptop, 'Glad to be here')
+  await write(adaLaptop, 'Message the team', 'Still on the train')
+  await goOnline(adaLaptop)
+  for (const device of [bobLaptop, bobPhone]) await shows(device, 'Written on the train')
+  await expect.poll(() => adaPhone.page.getByText(/· Delivered/).count()).toBe(2)
+  await goTo(bobLaptop, 'Team chat')
+  await shows(bobLaptop, 'Still on the train')
+})
+
+it("opens a document on Ada's other device, shares it with Bob's devices, and hides later edits once he is removed", async () => {
+  await write(adaLaptop, 'New document', 'Launch plan')
+  const editor = ({ page }: Device) => page.getByRole('textbox', { name: 'Document', exact: true })
+  await editor(adaLaptop).fill('Ship on Monday.')
+  await goTo(adaPhone, 'Launch plan')
+  await shows(adaPhone, 'Ship on Monday.')
+  await button(adaLaptop, 'Share').click()
+  for (const device of [bobLaptop, bobPhone]) {
+    await goTo(device, 'Launch plan')
+    await shows(device, 'Ship on Monday.')
+  }
+  await editor(bobLaptop).press('End')
+  await editor(bobLaptop).pressSequentially(' Bob agrees.')
+  await shows(adaPhone, 'Bob agrees.')
+  await looksRight(adaLaptop, 'document')
+  await looksRight(adaPhone, 'document-phone')
+  await button(adaPhone, 'Remove Bob').click()
+  for (const { page } of [bobLaptop, bobPhone])
+    await page
+      .getByRole('alert')
+      .getByText(/removed|no longer/)
+      .waitFor()
+  await editor(adaLaptop).pressSequentially('Secret.')
+  await shows(adaPhone, 'Secret.')
+  expect(await editor(bobLaptop).textContent()).not.toContain('Secret')
+  await looksRight(bobLaptop, 'document-removed')
+})
+
+it("removes Bob's phone, which can then neither connect nor get a token", async () => {
+  await goTo(bobLaptop, 'Your devices')
+  await button(bobLaptop, 'Remove').waitFor()
+  await looksRight(bobLaptop, 'devices')
+  await button(bobLaptop, 'Remove').click()
+  await shows(bobPhone, 'You are signed out')
+  await looksRight(bobPhone, 'removed-phone')
+  await expect.poll(() => bobLaptop.page.getByRole('listitem').count()).toBe(1)
+  expect(await bobPhone.page.evaluate(async () => (await fetch('/api/token')).status)).toBe(401)
+  await bobPhone.page.reload()
+  await shows(bobPhone, 'You are signed out')
+  await button(bobPhone, 'Sign in again').click()
+  await looksRight(bobPhone, 'sign-in-phone')
+})
+
+it("signs Ada's phone out in all its tabs, and finds her data again at the next sign-in", async () => {
+  const tab = { ...adaPhone, page: await adaPhone.page.context().newPage() }
+  await tab.page.goto(adaPhone.network.url)
+  await hasStatus(tab, 'Online')
+  await openMenu(adaPhone)
+  await looksRight(adaPhone, 'menu-phone')
+  await button(adaPhone, 'Sign out').click()
+  await shows(adaPhone, 'Sign in to Workspace')
+  await shows(tab, 'You are signed out')
+  await tab.page.close()
+  await goTo(adaLaptop, 'Your devices')
+  await shows(adaLaptop, 'This device')
+  expect(await adaLaptop.page.getByRole('listitem').count()).toBe(1)
+  await button(adaPhone, 'Continue as Ada').click()
+  await shows(adaPhone, 'Secret.')
+  await goTo(adaPhone, 'Bob')
+  await shows(adaPhone, 'Lunch at noon?')
+  await adaPhone.page.close()
+})
+
+it('resumes a file of 200 MB after an outage and after a reload of the recipient', {
+  timeout: 600_000,
+}, async () => {
+  const sha256 = (bytes: Buffer) => createHash('sha256').update(bytes).digest('hex')
+  const path = join(app.folder, 'film.bin')
+  writeFileSync(path, randomBytes(FILE_BYTES))
+  const progress = () =>
+    bobLaptop.page.getByRole('progressbar').evaluate((bar: HTMLProgressElement) => bar.value)
+  const reaches = (fraction: number) =>
+    expect.poll(progress, { timeout: 200_000, interval: 250 }).toBeGreaterThan(fraction)
+  for (const device of [adaLaptop, bobLaptop]) await goTo(device, 'Files')
+  await adaLaptop.page.getByLabel('File', { exact: true }).setInputFiles(path)
+  await adaLaptop.page.getByLabel('Recipient').selectOption({ label: 'Bob’s computer' })
+  await button(adaLaptop, 'Send file').click()
+  await button(bobLaptop, 'Accept').click()
+  await reaches(0.2)
+  await goOffline(bobLaptop)
+  await looksRight(bobLaptop, 'files-offline')
+  await adaLaptop.page.getByRole('option', { name: 'Bob’s computer' }).waitFor({ state: 'detached' }) // The room has given up on Bob.
+  await goOnline(bobLaptop)
+  await reaches(0.5)
+  await bobLaptop.page.reload()
+  // The first progress that the new page shows is what it had stored, less the part that it was still writing.
+  const first = await bobLaptop.page.waitForFunction(() => document.querySelector('progress')?.value)
+  expect(await first.jsonValue()).toBeGreaterThan(0.4)
+  const [download] = await Promise.all([
+    bobLaptop.page.waitForEvent('download', { timeout: 200_000 }),
+    bobLaptop.page.getByRole('link', { name: 'Save' }).click({ timeout: 200_000 }),
+  ])
+  expect(sha256(readFileSync(await download.path()))).toBe(sha256(readFileSync(path)))
+  await shows(adaLaptop, /· Sent/)
+})
+
+it('has thrown no error in any page', () => expect(pageErrors).toEqual([]))

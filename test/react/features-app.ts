@@ -1,0 +1,79 @@
+// A page whose components use the hooks of the optional features, for tests in Chromium. Each component prints what its hooks return.
+
+import { createElement as h, StrictMode, useState } from 'react'
+import { createRoot } from 'react-dom/client'
+import { connect, type Waypost } from '../../client/index.ts'
+import * as hooks from '../../client/react.ts'
+
+export const root = createRoot(document.body)
+
+interface Props {
+  readonly edge: string
+  readonly name: string | undefined
+}
+
+let shared: Promise<Waypost> | undefined
+
+function clientFor(edge: string): Promise<Waypost> {
+  shared ??= connect(edge, { identity: 'me' })
+  return shared
+}
+
+const button = (text: string, onClick: () => unknown) => h('button', { type: 'button', onClick }, text)
+
+function Notes({ edge, name }: Props) {
+  const [notes, { saved, state }] = hooks.useDocument(clientFor(edge), name, {
+    password: 'correct horse',
+    initial: (doc) => doc.getText().insert(0, `${name}`),
+  })
+  const text = hooks.useContent(notes, (doc) => doc.getText().toString())
+  return button(notes ? `${text}: ${saved}` : state, () => notes?.doc.getText().insert(0, 'the '))
+}
+
+function News({ edge, name }: Props) {
+  const [headline, setHeadline] = useState('')
+  const [news, { size }] = hooks.useTopic<string>(clientFor(edge), name)
+  const [isOnline] = hooks.useStatus(clientFor(edge), ({ online }) => online)
+  hooks.useListener(news, 'message', setHeadline)
+  return button(`${isOnline} ${size} ${headline}`, () => {})
+}
+
+function Owner({ edge, name }: Props) {
+  const [room] = hooks.useRoom(clientFor(edge), name)
+  const [agreement, { members }] = hooks.useAgreement<string>(room)
+  const owner = hooks.useValue(agreement, 'decision', (agreement) => agreement.get('owner')?.value)
+  return button(`${members?.length} ${owner}`, () => agreement?.propose('owner', 'ada'))
+}
+
+/** Its `connect()` fails, and every hook must report that as state. */
+function Failing() {
+  shared ??= connect('ftp://edge')
+  const results = [
+    hooks.useRoom(shared, 'lobby'),
+    hooks.useDocument(shared, 'notes'),
+    hooks.useTopic(shared, 'news'),
+    hooks.useAgreement(shared),
+    hooks.useChannel(shared, 'mail'),
+    hooks.useStatus(shared),
+    hooks.useDocuments(shared),
+    hooks.useDevices(shared),
+  ]
+  return button([...new Set(results.map(([, { error }]) => error?.name))].join(), () => {})
+}
+
+/** Its identity secret comes from a server that fails at first. */
+function Account({ edge, name = '' }: Props) {
+  const [waypost, { state, error }] = hooks.useWaypost(edge, {
+    identity: { name, secret: () => fetch(`/secret/${name}`) },
+  })
+  Object.assign(globalThis, { waypost })
+  return button(`${state} ${error?.code}`, () => waypost?.signOut())
+}
+
+const COMPONENTS = { Notes, News, Owner, Failing, Account }
+
+/** Renders a component `count` times. */
+export function render(component: keyof typeof COMPONENTS, props: Props, count = 1): void {
+  const copies = Array.from({ length: count }, (_, key) => h(COMPONENTS[component], { ...props, key }))
+  root.render(h(StrictMode, null, copies))
+}

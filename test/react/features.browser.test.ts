@@ -1,0 +1,116 @@
+// Tests the hooks of the optional features in Chromium, with React's StrictMode enabled. test/examples/workspace.build.test.ts covers mail,
+// files, members and the lists of documents and devices.
+
+import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
+import { createIdentitySecret } from '../../client/token.ts'
+import { openTopic } from '../../client/topics/index.ts'
+import { bundleClient } from '../../scripts/client-bundle.ts'
+import { TestBrowser } from '../support/browser.ts'
+import { openClient } from '../support/clients.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { pageScript } from '../support/page-script.ts'
+
+describe('a component', { tags: ['slow'] }, () => {
+  let edge: LocalEdge
+  let browser: TestBrowser
+  let script = ''
+
+  beforeAll(async () => {
+    ;[edge, browser, script] = await Promise.all([
+      LocalEdge.start({ vars: { AGREEMENT_ROOMS: 'vote-*' } }),
+      TestBrowser.launch(),
+      pageScript('app', "export * from './test/react/features-app.ts'"),
+    ])
+  })
+  afterEach(() => browser?.closePages())
+  afterAll(() => browser?.close().then(() => edge.stop()))
+
+  async function open() {
+    const page = await browser.page()
+    await page.addScriptTag({ content: script })
+    const render = (component: string, name?: string, count = 1) =>
+      page.evaluate(`app.render('${component}', ${JSON.stringify({ edge: edge.url, name })}, ${count})`)
+    const shows = (...texts: string[]) =>
+      expect.poll(() => page.locator('button').allTextContents()).toEqual(texts)
+    return { page, render, shows }
+  }
+
+  it('shares a document with another, follows its name and content, and closes it when unmounted', async () => {
+    const { page, render, shows } = await open()
+    let openSockets = 0
+    page.on('websocket', (socket) => {
+      if (!socket.url().includes('/documents/')) return
+      openSockets++
+      socket.on('close', () => openSockets--)
+    })
+    await render('Notes', undefined, 2)
+    await shows('connecting', 'connecting')
+    await render('Notes', 'first', 2)
+    await shows('first: edge', 'first: edge')
+    await page.locator('button').first().click()
+    await shows('the first: edge', 'the first: edge')
+    await render('Notes', 'second', 2)
+    await shows('second: edge', 'second: edge')
+    await expect.poll(() => openSockets).toBe(1)
+    await page.evaluate('app.root.unmount()')
+    await expect.poll(() => openSockets).toBe(0)
+  })
+
+  it("shows a topic's size and messages, and the client's status", async () => {
+    const { render, shows } = await open()
+    await render('News', 'news')
+    await shows('true 1 ')
+    await (await openTopic(await openClient(edge.url), 'news')).send('Hello')
+    await shows('true 2 Hello')
+  })
+
+  it('shows the decisions of an agreement that another component has open too', async () => {
+    const { page, render, shows } = await open()
+    await render('Owner', 'vote-1', 2)
+    await shows('1 undefined', '1 undefined')
+    await page.locator('button').first().click()
+    await shows('1 ada', '1 ada')
+  })
+
+  it('gets a failure of connect() as state from every hook', async () => {
+    const { render, shows } = await open()
+    await render('Failing')
+    await shows('TypeError')
+  })
+
+  it('connects once the identity secret can be fetched, follows the user, and learns of a sign-out', async () => {
+    const { page, render, shows } = await open()
+    let status = 502
+    await page.route('**/secret/*', async (route) => {
+      const body = await createIdentitySecret('a secret of at least 32 characters', {
+        userId: route.request().url(),
+      })
+      await route.fulfill({ status, body })
+    })
+    await render('Account', 'ada')
+    await shows('connecting edge-unreachable')
+    status = 200
+    await shows('connected undefined')
+    const ada = await page.evaluate('waypost.id')
+    await render('Account', 'bob')
+    await expect.poll(async () => (await page.evaluate('waypost?.id')) ?? ada).not.toBe(ada)
+    await page.click('button')
+    await shows('closed signed-out')
+  })
+})
+
+it('waypost/react loads Yjs and the other optional features only on demand', async () => {
+  const entries = { index: 'client/index.ts', react: 'client/react.ts' }
+  const files = await bundleClient({ entries, chunkNames: '[name].js', use: 'package' })
+  const loaded = new Set(['react.js'])
+  const modules: string[] = []
+  for (const name of loaded) {
+    const file = files.find(({ fileName }) => fileName === name)
+    modules.push(...(file?.moduleIds ?? []))
+    for (const imported of file?.imports ?? []) loaded.add(imported)
+  }
+  expect(loaded).toContain('react')
+  expect(loaded).not.toContain('yjs')
+  expect(modules.filter((id) => /\/client\/(?!core\/|react\/)\w+\//.test(id))).toEqual([])
+  expect(files.flatMap(({ imports }) => imports)).toContain('yjs')
+})
