@@ -82,7 +82,6 @@ async function write({ page }: Device, field: string, text: string): Promise<voi
 
 async function goOffline(device: Device): Promise<void> {
   device.network.refuse()
-  device.network.cut()
   await hasStatus(device, 'Offline')
 }
 

@@ -1,6 +1,6 @@
 // A page with React components, which tests mount in Chromium.
 
-import { Activity, createElement as h, StrictMode, useState } from 'react'
+import { Activity, type ActivityProps, createElement as h, StrictMode, useState } from 'react'
 import { createRoot, type Root } from 'react-dom/client'
 import { connect } from '../../client/index.ts'
 import { useListener, usePeers, usePresence, useRoom } from '../../client/react/index.ts'
@@ -70,7 +70,7 @@ export function mount({ edge, room, name }: AppOptions): void {
       h(
         StrictMode,
         null,
-        h(Activity, { key, mode, children: [h(Cursors, { key: 1 }), h(Names, { key: 2 })] }),
+        h(Activity, { key, mode } as ActivityProps, h(Cursors), h(Names)),
       ),
     )
   rerender('first')
