@@ -20,7 +20,7 @@ import {
   useSelected,
 } from './react/index.ts'
 import type { Topic, TopicOptions } from './topics/index.ts'
-import type { Device } from './users/index.ts'
+import type { Device } from './users/api.ts'
 
 export {
   type FileTransfer,
@@ -139,9 +139,9 @@ export function useDocuments(waypost: Pending<Waypost>): [readonly ListedDocumen
 const DEVICES_REFRESH_MS = 15_000
 
 const followDevices: Follow<Waypost, Device> = async (waypost, show, signal) => {
-  const { listDevices } = await import('./users/index.ts').catch(loadFailed)
+  const { listDevices } = await import('./users/api.ts').catch(loadFailed)
   for (;;) {
-    show(await listDevices(waypost, { signal }))
+    show(await listDevices(waypost))
     do await sleep(DEVICES_REFRESH_MS, signal)
     while (globalThis.document?.hidden)
   }

@@ -1,7 +1,7 @@
 // Turns the file offers, progress reports and results of a channel into a list that a component can render.
 
 import { useEffect, useState } from 'react'
-import type { Contact, FileResult, IncomingFile, On, SendFileOptions, To } from '../index.ts'
+import type { Contact, FileOptions, FileResult, IncomingFile, On, To } from '../index.ts'
 import type { HookError } from './types.ts'
 
 /** A file that we are sending or that was offered to us. */
@@ -35,7 +35,7 @@ interface FileChannel {
   readonly on: On<{ file(file: IncomingFile, info: { readonly from: Contact }): void }>
 }
 
-type Options = Pick<SendFileOptions, 'metadata' | 'timeoutMs'> & { readonly to?: To | undefined }
+type Options = Omit<FileOptions, 'signal' | 'onProgress'> & { readonly to?: To | undefined }
 type Run = (options: { signal: AbortSignal; onProgress(fraction: number): void }) => Promise<object>
 
 /**

@@ -8,7 +8,7 @@ import { Heading, Problem } from './ui.tsx'
 interface Props {
   room: Room<Presence> | undefined
   transfers: readonly FileTransfer[]
-  sendFile(file: File, options: { to: Contact }): void
+  sendFile(file: File, options: { to: Contact; offerTimeoutMs: number }): void
 }
 
 export function Files({ room, transfers, sendFile }: Props) {
@@ -20,7 +20,7 @@ export function Files({ room, transfers, sendFile }: Props) {
   }))
   const send = (form: FormData) => {
     const to = peers.find(({ connectionId }) => connectionId === form.get('to'))
-    if (to) sendFile(form.get('file') as File, { to })
+    if (to) sendFile(form.get('file') as File, { to, offerTimeoutMs: 5 * 60_000 })
   }
   return (
     <>
