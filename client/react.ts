@@ -3,7 +3,7 @@
 // This file adds the hooks of the optional features to those of the core. Each one imports its feature when it is first used, so a page
 // downloads only the features that it needs.
 
-import { sleep } from '../protocol/core/base/promises.ts'
+import { orAborted, sleep } from '../protocol/core/base/promises.ts'
 import type { Agreement, AgreementOptions } from './agreement/index.ts'
 import { connect } from './connect.ts'
 import type { ConnectOptions, Room, Waypost, WaypostError } from './core/api.ts'
@@ -122,7 +122,10 @@ export function useContent<Value>(
 
 const followDocuments: Follow<Waypost, ListedDocument> = async (waypost, show, signal) => {
   const { watchDocuments } = await loadDocuments()
-  if (!signal.aborted) signal.addEventListener('abort', watchDocuments(waypost, show))
+  signal.throwIfAborted()
+  const failed = Promise.withResolvers<never>()
+  const stop = watchDocuments(waypost, (list, error) => (error ? failed.reject(error) : show(list)))
+  await orAborted(failed.promise, signal).finally(stop)
 }
 
 /**

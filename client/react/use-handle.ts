@@ -153,7 +153,7 @@ async function keepTrying<Value>(
 /** Calls `show` with each version of a list, until the signal is aborted. */
 export type Follow<Parent, Item> = (
   parent: Parent,
-  show: (list: readonly Item[], error?: HookError) => void,
+  show: (list: readonly Item[]) => void,
   signal: AbortSignal,
 ) => Promise<unknown>
 
@@ -177,7 +177,9 @@ export function useList<Parent, Item>(
     const show = (fields: object) =>
       signal.aborted || setResult((last) => ({ ...(last?.of === parent && last), of: parent, ...fields }))
     const fail = (error: HookError) => show({ error })
-    keepTrying(() => follow(parent, (list, error) => show({ list, error }), signal), signal, fail).catch(fail)
+    keepTrying(() => follow(parent, (list) => show({ list, error: undefined }), signal), signal, fail).catch(
+      fail,
+    )
     return () => unmounted.abort()
   }, [parent, follow, attempt])
   const { list, error = parentError } = result !== undefined && result.of === parent ? result : {}
