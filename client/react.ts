@@ -4,9 +4,9 @@
 // downloads only the features that it needs.
 
 import { orAborted, sleep } from '../protocol/core/base/promises.ts'
-import type { Agreement, AgreementOptions } from './agreement/index.ts'
+import type { Agreement, AgreementOptions, openAgreement } from './agreement/index.ts'
 import { connect } from './connect.ts'
-import type { ConnectOptions, Room, Waypost, WaypostError } from './core/api.ts'
+import type { ConnectOptions, Waypost, WaypostError } from './core/api.ts'
 import { loadFailed } from './core/base/lazy-code.ts'
 import type { DocumentOptions, ListedDocument, Member, SharedDocument } from './documents/index.ts'
 import {
@@ -183,7 +183,7 @@ export function useTopic<Message = unknown>(
   return useHandle(TOPICS, waypost, name, options) as ReturnType<typeof useTopic<Message>>
 }
 
-export type AgreementScope = Pick<Room, 'name' | 'state' | 'on'> | Waypost
+export type AgreementScope = Parameters<typeof openAgreement>[0] | Waypost
 
 export type AgreementDetails = Pick<Agreement, 'members' | 'canVote'>
 

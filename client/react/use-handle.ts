@@ -45,7 +45,7 @@ export function useHandle<
   const [parent, parentError] = useResolved(pending)
   const [attempt, setAttempt] = useState(0)
   const retry = useCallback(() => setAttempt((count) => count + 1), [])
-  const key = JSON.stringify([attempt, name, IDENTIFYING.map((option) => (options as Untyped)?.[option])])
+  const key = JSON.stringify([attempt, name, IDENTIFYING.map((option) => (options as object as Untyped)?.[option])])
   // biome-ignore lint/correctness/useExhaustiveDependencies: `key` stands for the name and the options that matter
   const request = useMemo(() => ({ parent, name, options }), [parent, key])
   // Callbacks are updated per request, so that a client that is still closing never gets the next user's token.

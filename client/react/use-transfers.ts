@@ -1,7 +1,7 @@
 // Turns the file offers, progress reports and results of a channel into a list that a component can render.
 
 import { useEffect, useState } from 'react'
-import type { Contact, FileOptions, FileResult, IncomingFile, On, To } from '../index.ts'
+import type { Contact, FileOptions, FileResult, IncomingFile, To } from '../index.ts'
 import type { HookError } from './types.ts'
 
 /** A file that we are sending or that was offered to us. */
@@ -32,7 +32,7 @@ export interface FileTransfer {
 
 interface FileChannel {
   sendFile(file: Blob, options: never): Promise<unknown>
-  readonly on: On<{ file(file: IncomingFile, info: { readonly from: Contact }): void }>
+  on(event: 'file', listener: (file: IncomingFile, info: { readonly from: Contact }) => void): () => void
 }
 
 type Options = Omit<FileOptions, 'signal' | 'onProgress'> & { readonly to?: To | undefined }

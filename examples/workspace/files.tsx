@@ -44,7 +44,7 @@ export function Files({ room, transfers, sendFile }: Props) {
       {transfers.length === 0 && <p className="empty">Files that you send or receive appear here.</p>}
       <ul className="stack">
         {transfers.toReversed().map((transfer) => (
-          <Transfer key={transfer.key} {...transfer} />
+          <Transfer key={transfer.key} transfer={transfer} />
         ))}
       </ul>
     </>
@@ -54,7 +54,8 @@ export function Files({ room, transfers, sendFile }: Props) {
 const sizeOf = (bytes: number) =>
   bytes < 1e6 ? `${Math.ceil(bytes / 1e3)} kB` : `${(bytes / 1e6).toFixed(1)} MB`
 
-function Transfer({ name, size, from, to, state, progress, file, error, start, remove }: FileTransfer) {
+function Transfer({ transfer }: { transfer: FileTransfer }) {
+  const { name, size, from, to, state, progress, file, error, start, remove } = transfer
   const status = {
     offered: from ? 'Waiting for you' : 'Waiting for an answer',
     active: `${Math.round(progress * 100)}%`,
