@@ -38,14 +38,17 @@ export function useHandle<
   Details,
 >(
   kind: Kind<Parent, Name, Options, Opened, Details>,
-  pending: Pending<Parent>,
+  parent: Pending<Parent>,
   name: Name | undefined,
   options?: Options,
 ): [Opened | undefined, HandleStatus & Partial<Details>] {
-  const [parent, parentError] = useResolved(pending)
   const [attempt, setAttempt] = useState(0)
   const retry = useCallback(() => setAttempt((count) => count + 1), [])
-  const key = JSON.stringify([attempt, name, IDENTIFYING.map((option) => (options as object as Untyped)?.[option])])
+  const key = JSON.stringify([
+    attempt,
+    name,
+    IDENTIFYING.map((option) => (options as object as Untyped)?.[option]),
+  ])
   // biome-ignore lint/correctness/useExhaustiveDependencies: `key` stands for the name and the options that matter
   const request = useMemo(() => ({ parent, name, options }), [parent, key])
   // Callbacks are updated per request, so that a client that is still closing never gets the next user's token.
@@ -64,12 +67,15 @@ export function useHandle<
     const unmounted = new AbortController()
     const show = (fields: object) => unmounted.signal.aborted || setResult({ of: request, ...fields })
     const signal = AbortSignal.any([unmounted.signal, request.options?.signal ?? unmounted.signal])
-    const open = () => kind.open(parent, name, { ...withLatestCallbacks(request), signal } as Options)
-    const opening = keepTrying(
-      () => openAfterClosing(open),
-      signal,
-      (error) => show({ error }),
-    )
+    // Even a parent that is ready is awaited. StrictMode unmounts a new component at once, and that first mount should open nothing.
+    const opening = Promise.resolve(parent).then((parent) => {
+      const open = () => kind.open(parent, name, { ...withLatestCallbacks(request), signal } as Options)
+      return keepTrying(
+        () => openAfterClosing(open),
+        signal,
+        (error) => show({ error }),
+      )
+    })
     opening.then(
       (opened) => show({ opened }),
       (error) => show({ error, isFinal: true }),
@@ -80,11 +86,7 @@ export function useHandle<
       closeSoon(opening)
     }
   }, [kind, request])
-  const {
-    opened,
-    error = parentError,
-    isFinal = parentError !== undefined,
-  } = result?.of === request ? result : {}
+  const { opened, error, isFinal } = result?.of === request ? result : {}
   const details = useSelected(opened, kind.watch, kind.read)
   const status = useMemo(
     () =>
@@ -135,7 +137,6 @@ async function keepTrying<Value>(
   signal: AbortSignal,
   onFailure: (error: HookError) => void,
 ): Promise<Value> {
-  await undefined // StrictMode unmounts a new component at once, and that first mount should not open anything.
   for (let failures = 0; ; failures++) {
     signal.throwIfAborted()
     try {

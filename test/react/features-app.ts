@@ -41,13 +41,14 @@ function News({ edge, name }: Props) {
 function Owner({ edge, name }: Props) {
   const [room] = hooks.useRoom(clientFor(edge), name)
   const [agreement, { members }] = hooks.useAgreement<string>(room)
-  const owner = hooks.useValue(agreement, 'decision', (agreement) => agreement.get('owner')?.value)
-  return button(`${members?.length} ${owner}`, () => agreement?.propose('owner', 'ada'))
+  const owner = hooks.useValue(agreement, 'decision', (agreement) => agreement.get('winner')?.value)
+  return button(`${members?.length} ${owner}`, () => agreement?.propose('winner', 'ada'))
 }
 
 /** Its `connect()` fails, and every hook must report that as state. */
 function Failing() {
   shared ??= connect('ftp://edge')
+  shared.catch(() => {}) // It fails before the first effect can handle that.
   const results = [
     hooks.useRoom(shared, 'lobby'),
     hooks.useDocument(shared, 'notes'),

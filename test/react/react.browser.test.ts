@@ -62,14 +62,14 @@ describe('components in a room', () => {
     const ada = await browser.page()
     await ada.addScriptTag({ content: script })
     await ada.evaluate((options) => app.mountWithPassword(options), { edge: edge.url, room, name: 'Ada' })
-    await ada.getByText('joined,first').waitFor()
+    await ada.getByText('connected,first').waitFor()
     await ada.fill('input', 'second')
-    await ada.getByText('joined,second').waitFor()
+    await ada.getByText('connected,second').waitFor()
     const bob = await (await openClient(edge.url)).join(room, {
       password: 'second',
       presence: { name: 'Bob' },
     })
-    await ada.getByText('joined,second,Bob').waitFor()
+    await ada.getByText('connected,second,Bob').waitFor()
     await ada.fill('input', 'third')
     expect(await ada.locator('#error').textContent()).toBe('wrong-password')
     await bob.close()
