@@ -26,6 +26,7 @@ export interface Kind<Parent, Name, Options, Opened, Details> {
 const IDENTIFYING = ['password', 'id', 'version', 'identity', 'network', 'relayOnly']
 /** The options that are called long after opening. They always call the function from the latest render. */
 const CALLBACKS = ['token', 'traceparent', 'approve']
+/** The error codes that are worth retrying. So is any error that has a `retryAfterMs`. */
 const TEMPORARY = ['edge-unreachable', 'timeout', 'rate-limited', 'quota']
 
 type Untyped = Record<string, ((...args: unknown[]) => unknown) | undefined>
@@ -143,7 +144,7 @@ async function keepTrying<Value>(
       return await attempt()
     } catch (thrown) {
       const error = thrown as WaypostError
-      if (!TEMPORARY.includes(error?.code)) throw error
+      if (!TEMPORARY.includes(error?.code) && error?.retryAfterMs === undefined) throw error
       onFailure(error)
       const delayMs = backoffMs(failures, RECONNECT_BASE_MS, RECONNECT_MAX_MS) * Math.random()
       await sleep(Math.max(error.retryAfterMs ?? 0, delayMs), signal)

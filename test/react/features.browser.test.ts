@@ -88,7 +88,7 @@ describe('a component', { tags: ['slow'] }, () => {
       await route.fulfill({ status, body })
     })
     await render('Account', 'ada')
-    await shows('connecting edge-unreachable')
+    await shows('connecting secret-failed')
     status = 200
     await shows('connected undefined')
     const ada = await page.evaluate('waypost.id')

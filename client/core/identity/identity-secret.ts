@@ -29,9 +29,12 @@ export async function rootFromSecret(hash: Hash, source: IdentitySecret): Promis
   })
 }
 
+const RETRY_MS = 1_000
+
 async function answerOf(source: IdentitySecret): Promise<unknown> {
+  let answer: unknown
   try {
-    const answer = await source()
+    answer = await source()
     if (!(answer instanceof Response)) return answer
     if (answer.ok) return await answer.text()
     void answer.body?.cancel().catch(() => {}) // Frees the connection. Only the status is reported.
@@ -42,6 +45,11 @@ async function answerOf(source: IdentitySecret): Promise<unknown> {
   } catch (cause) {
     if (cause instanceof WaypostError) throw cause
     const why = (cause as Error | undefined)?.message ?? cause
-    throw new WaypostError('secret-failed', `secret() failed: ${why}`, { cause })
+    // A failed request is worth repeating, and `fetch` reports one as a TypeError. A passkey prompt that the user has cancelled is not.
+    const isTemporary = cause instanceof TypeError || answer instanceof Response
+    throw new WaypostError('secret-failed', `secret() failed: ${why}`, {
+      cause,
+      ...(isTemporary && { retryAfterMs: RETRY_MS }),
+    })
   }
 }
