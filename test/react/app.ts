@@ -66,7 +66,9 @@ export function mount({ edge, room, name }: AppOptions): void {
 
   root = createRoot(document.body)
   rerender = (key, mode = 'visible') =>
-    root?.render(h(StrictMode, null, h(Activity, { key, mode } as ActivityProps, h(Cursors), h(Names))))
+    root?.render(
+      h(StrictMode, null, h(Activity, { key, mode } as object as ActivityProps, h(Cursors), h(Names))),
+    )
   rerender('first')
 }
 
