@@ -54,6 +54,7 @@ export class Cluster implements AsyncDisposable {
   readonly #vars: EdgeVars
   /** The ids of the persistent identities, by name. */
   readonly #ids: Record<string, string> = {}
+  #documentUrl: string | undefined
 
   private constructor(name: string, seed: number, vars: EdgeVars) {
     this.folder = join(dist, 'faults', `${name}-${seed}`)
@@ -107,10 +108,22 @@ export class Cluster implements AsyncDisposable {
     return actor
   }
 
+  /** If the actors have logins, the first of them shares a document with the other users. */
+  async shareDocument(): Promise<void> {
+    const [owner] = this.actors
+    if (!owner?.options.hasLogin) return
+    const others = Object.keys(this.#ids).filter((name) => name !== owner.identity)
+    this.#documentUrl = await owner.command(owner.clients[0]!, 'shareDocument', others)
+  }
+
   /** Makes the clients open their rooms, topics and documents. */
   async open(actor: Actor, clients = actor.clients): Promise<void> {
     const voting = this.actors.filter(({ options }) => options.activities.includes('vote'))
-    const roster = { ids: this.#ids, voters: voting.map(({ identity }) => this.#ids[identity!]!) }
+    const roster = {
+      ids: this.#ids,
+      voters: voting.map(({ identity }) => this.#ids[identity!]!),
+      documentUrl: this.#documentUrl,
+    }
     await Promise.all(clients.map((client) => actor.command(client, 'open', roster)))
   }
 

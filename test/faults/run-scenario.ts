@@ -52,6 +52,7 @@ export async function runScenario(name: string, scenario: Scenario, seed: number
 
 async function play(cluster: Cluster, scenario: Scenario, nemesis: Nemesis): Promise<void> {
   for (const options of scenario.actors) await cluster.add(options)
+  await cluster.shareDocument()
   await Promise.all(cluster.actors.map((actor) => cluster.open(actor)))
   if (!(await converge(cluster, (snapshots) => withoutDirectLinks(cluster, snapshots)))) return
 

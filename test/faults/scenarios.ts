@@ -65,7 +65,7 @@ function directLinkFaults(transport: 'tcp' | 'webrtc'): Scenario {
   }
 }
 
-/** Two logged-in users with two devices each, on a closed edge. They mail each other by user id, and edit one document. */
+/** Two logged-in users with two devices each, on a closed edge. They mail each other by user id, and edit a document of which both are members. */
 const USERS = {
   vars: { TOKEN_SECRET, ACCESS_LEASE_MS: 16_000 },
   actors: ['ada', 'bob'].flatMap((identity): ActorOptions[] => {

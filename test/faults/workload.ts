@@ -77,6 +77,8 @@ export interface Roster {
   readonly ids: Readonly<Record<string, string>>
   /** The ids of the agreement's members. */
   readonly voters: readonly string[]
+  /** The document of which all logged-in users are members. Without logins, clients share a document by its password. */
+  readonly documentUrl: string | undefined
 }
 
 /** The state of a client at one moment. The fields of features that the client does not use are undefined. */
@@ -150,7 +152,7 @@ export class Workload {
   }
 
   /** Opens the rooms, topics and documents that the activities need, and retries after a failure, as an application would. */
-  async open({ ids, voters }: Roster): Promise<void> {
+  async open({ ids, voters, documentUrl }: Roster): Promise<void> {
     this.#ids = ids
     const insist = async (kind: CallKind, open: () => Promise<undefined>) => {
       for (let attempt = 0; attempt < OPEN_ATTEMPTS_MAX && !(await this.#call(kind, {}, open)); attempt++)
@@ -159,9 +161,17 @@ export class Workload {
     await Promise.all([
       this.#uses(...ROOM_ACTIVITIES) && insist('open-room', () => this.#openRoom()),
       this.#uses('topic') && insist('open-topic', () => this.#openTopic()),
-      this.#uses('edit') && insist('open-document', () => this.#openDocument()),
+      this.#uses('edit') && insist('open-document', () => this.#openDocument(documentUrl)),
       this.#uses('vote') && insist('open-agreement', () => this.#openAgreement(voters)),
     ])
+  }
+
+  /** Creates a document, makes these users its members, and returns its URL. */
+  async shareDocument(userIds: readonly string[]): Promise<string> {
+    const document = await openDocument(this.#waypost, 'plan')
+    for (const userId of userIds) await document.members.add({ userId }, 'write')
+    await document.close()
+    return document.url
   }
 
   /** Starts random activities at random times, until `pause`. */
@@ -422,8 +432,12 @@ export class Workload {
     return this.#call('topic', {}, async (key) => void (await topic.send(this.#message('topic', key))))
   }
 
-  async #openDocument(): Promise<undefined> {
-    const document = await openDocument(this.#waypost, 'plan', { password: 'correct horse' })
+  async #openDocument(url: string | undefined): Promise<undefined> {
+    const document = await openDocument(
+      this.#waypost,
+      url ?? 'plan',
+      url ? {} : { password: 'correct horse' },
+    )
     this.#document = document
     this.recordContent('device')
     document.on('status', () => this.#record({ type: 'saved', level: document.saved, edits: this.#edits }))
