@@ -144,7 +144,7 @@ async function load(
   const item = { schema, openedAtMs: Date.now(), ...(seed && { seed }), ...(!url && { name: nameOrUrl }) }
   const note = () => {
     const bytes = replica.device.rows.reduce((sum, { update }) => sum + update.length, 0)
-    if (replica.membership.slot && replica.log.problem !== 'removed')
+    if (replica.membership.slot && !['removed', 'refused'].includes(replica.log.problem ?? ''))
       documents.note(access, { ...item, bytes, isRemoved: false })
   }
   return { access, replica, note }

@@ -35,9 +35,7 @@ async function write(document: SharedDocument, words: string, place = 'edge') {
 const create = async (waypost: Waypost, name: string, place?: string) =>
   write(await openDocument(waypost, name), name, place)
 
-it('moves own and shared documents with their roles, locks the old key out, and tells contacts', {
-  timeout: 70_000,
-}, async () => {
+it('moves own and shared documents with their roles, locks the old key out, and tells contacts', async () => {
   const [ada, bobId] = [newUser('ada'), newUser('bob')]
   const [laptop, bob] = [await openUser(edge.url, ada), await openUser(edge.url, bobId)]
   const spec = await create(laptop, 'spec')
@@ -91,15 +89,14 @@ it('moves own and shared documents with their roles, locks the old key out, and 
   thief.socket.close()
   expect(await codeOf(openUser(edge.url, ada, 3))).toBe('identity-replaced')
 
-  const received = new Promise((resolve) => phone.channel('dm').on('message', resolve))
+  const received: unknown[] = []
+  phone.channel('dm').on('message', (text) => received.push(text))
   await bob.channel('dm').send('Hi', { to: { userId: ada } })
-  expect(await received).toBe('Hi')
+  await expect.poll(() => received).toEqual(['Hi'])
   expect(keychange).toHaveBeenCalledWith({ userId: ada, id, previousId: laptop.id })
 })
 
-it('another device asks for the new secret, and keeps its unsent edits and the documents that only it knows', {
-  timeout: 70_000,
-}, async () => {
+it('another device asks for the new secret, and keeps its unsent edits and the documents that only it knows', async () => {
   const ada = newUser('ada')
   const [laptop, phone] = [await openUser(edge.url, ada), await openUser(edge.url, ada, 2)]
   await create(laptop, 'spec')
@@ -129,7 +126,7 @@ it('another device asks for the new secret, and keeps its unsent edits and the d
 it.each([
   ['with another secret on the same device', 1, 3],
   ['with the same secret on another device', 2, 2],
-])('an interrupted replacement can be repeated %s', { timeout: 70_000 }, async (_, device, version) => {
+])('an interrupted replacement can be repeated %s', async (_, device, version) => {
   const ada = newUser('ada')
   const laptop = await openUser(edge.url, ada)
   await create(laptop, 'spec')
@@ -141,7 +138,7 @@ it.each([
   await shows(await openDocument(await openUser(edge.url, ada, 3, { version }), 'spec'), 'spec')
 })
 
-it('reports a document that a thief has moved first, and frees its name', { timeout: 70_000 }, async () => {
+it('reports a document that a thief has moved first, and frees its name', async () => {
   const ada = newUser('ada')
   const [laptop, thief] = [await openUser(edge.url, ada), await openUser(edge.url, ada, 2)]
   const { url } = await create(laptop, 'spec')

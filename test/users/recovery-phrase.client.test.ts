@@ -1,4 +1,4 @@
-// Tests recovery phrases.
+// Tests that recovery phrases are random, stay valid, and catch typos.
 
 import { expect, it } from 'vitest'
 import { createRecoveryPhrase, recoveryPhraseSecret } from '../../client/users/recovery-phrase.ts'
