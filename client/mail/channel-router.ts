@@ -186,19 +186,17 @@ class ChannelRouter implements MessageRouter {
     const to = address.id ?? (await this.#peerOf(message, deadlineMs, false))
     const call = this.#sendTo(to, userId, message, deadlineMs)
     if (copyToSelf) this.#copyToSelf(to, userId, message)
-    return call.catch(async (error: WaypostError) => {
-      if (userId === undefined || error.code !== 'peer-unreachable') throw error
-      // The user may have replaced the identity that we remember, which erases its mailboxes.
-      const current = await this.#peerOf(message, deadlineMs, true).catch(() => to)
-      if (current === to) throw error
-      return this.#sendTo(current, userId, message, deadlineMs)
-    })
+    return call
   }
 
   /** Finds the peer of a user. If we have never seen the user in the directory, a room may still know a connected peer as that user. */
   #peerOf({ to, options: { signal } }: RoutedMessage, deadlineMs: number, isFresh: boolean): Promise<PeerId> {
     const userId = addressOf(to).userId as string
-    const limits = { timeoutMs: Math.ceil(deadlineMs - nowMs()), signal, closed: this.#host.signal }
+    const limits = {
+      timeoutMs: Math.max(1, Math.ceil(deadlineMs - nowMs())),
+      signal,
+      closed: this.#host.signal,
+    }
     return within(`looking up the user '${userId}'`, limits, async () => {
       await this.#host.allOpen
       try {
@@ -211,16 +209,32 @@ class ChannelRouter implements MessageRouter {
   }
 
   /** Throws at once if the recipient is invalid. */
-  #sendTo(to: PeerId, userId: string | undefined, message: RoutedMessage, deadlineMs: number): Promise<Via> {
+  #sendTo(
+    peer: PeerId,
+    userId: string | undefined,
+    message: RoutedMessage,
+    deadlineMs: number,
+  ): Promise<Via> {
+    let to = peer
     const { channel, data, options } = message
     const id = toBase64url(message.id)
     const endpoint = this.#port.endpointOf(userId === undefined ? message.to : to, 'send')
     const isForTab = endpoint !== undefined && endpoint.connectionId === addressOf(message.to).connectionId
+    // The user may have replaced the identity that we remember, which closes its mailboxes. We may learn that long after `call` has timed out.
+    const readdress = async (error: WaypostError) => {
+      if (userId === undefined || error.code !== 'peer-unreachable') throw error
+      const current = await this.#peerOf(message, nowMs() + DEFAULT_TIMEOUT_MS, true).catch(() => to)
+      if (current === to) throw error
+      to = current
+      this.#progress.set(`${to} ${id}`, progress)
+      return this.#send(to, this.#port.endpointOf(to) !== undefined, message)
+    }
     const sending = isForTab
       ? this.#port.sendByLink(message.to, data, options)
-      : this.#send(to, endpoint !== undefined, message)
-    const call = isForTab ? sending : this.#waitFor(sending, { to, id }, message, deadlineMs)
-    this.#progress.set(`${to} ${id}`, { channel, call, userId: userId ?? endpoint?.access?.userId })
+      : this.#send(to, endpoint !== undefined, message).catch(readdress)
+    const call = isForTab ? sending : this.#waitFor(sending, () => to, message, deadlineMs)
+    const progress: Progress = { channel, call, userId: userId ?? endpoint?.access?.userId }
+    this.#progress.set(`${to} ${id}`, progress)
     const delivered = (via: Via) => {
       if (via === 'mailbox') return
       void this.#mail?.sendAccessKey(to)
@@ -236,19 +250,23 @@ class ChannelRouter implements MessageRouter {
    */
   #waitFor(
     sending: Promise<Via>,
-    { to, id }: { readonly to: PeerId; readonly id: string },
-    { options: { timeoutMs = DEFAULT_TIMEOUT_MS } }: RoutedMessage,
+    recipient: () => PeerId,
+    { id: bytes, options: { timeoutMs = DEFAULT_TIMEOUT_MS } }: RoutedMessage,
     deadlineMs: number,
   ): Promise<Via> {
+    const id = toBase64url(bytes)
     const timeout = Promise.withResolvers<never>()
     const alarm = setAlarm(deadlineMs, () => {
       const cause = this.#host.edge.problem
       const why = cause ? ` (${cause.message})` : ''
-      const problem = `neither the peer ${to} nor its mailbox confirmed the message within ${timeoutMs} ms${why}`
+      const problem = `neither the peer ${recipient()} nor its mailbox confirmed the message within ${timeoutMs} ms${why}`
       const hint = 'The client keeps trying, so do not send it again. A `receipt` event reports the outcome.'
       timeout.reject(new WaypostError('timeout', problem, { hint, cause, messageId: id }))
       // If the client was closed, the message is still in the outbox, so it has not failed.
-      this.#continue(sending, ({ code }) => code === 'closed' || this.#report({ to, id, state: 'failed' }))
+      this.#continue(
+        sending,
+        ({ code }) => code === 'closed' || this.#report({ to: recipient(), id, state: 'failed' }),
+      )
     })
     return Promise.race([sending, timeout.promise]).finally(alarm.cancel)
   }

@@ -21,7 +21,7 @@ import { publishedKeys } from './sealing-key.ts'
 const ENROL_WAIT_MS = 10_000
 const RETRY_MS = 1_000
 const RETRY_MAX_MS = 60_000
-/** How long a lookup is reused, and so how long a message may still be addressed to a replaced identity. */
+/** How long a lookup is reused. Mail looks again sooner if the identity's mailboxes are gone. */
 const FOUND_MS = 60_000
 /** How long a peer counts as having no user. It is short because the peer may be enrolling. */
 const NOT_FOUND_MS = 5_000

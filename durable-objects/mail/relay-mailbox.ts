@@ -114,6 +114,8 @@ const VERIFYING_MAX = 256
 const BUSY_RETRY_MS = 250
 /** The storage key for the number of prekey bytes that have already been charged to the owner's budget. */
 const PAID_PREKEYS_KEY = 'paidPrekeyBytes'
+/** The storage key that marks the mailbox of a replaced identity. */
+const REPLACED_KEY = 'isReplaced'
 
 export class RelayMailbox extends SocketObject<MailboxEnv> {
   protected readonly className = 'RelayMailbox'
@@ -219,7 +221,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   async put(audience: Uint8Array, bytes: Uint8Array, address?: string, payer?: Payer): Promise<PutResult> {
     const request = tryDecodePutRequest(bytes)
     if (request === undefined) return { outcome: refused('malformed') }
-    if (!this.#owner.opened) return { outcome: refused('no-such-mailbox') }
+    if (!this.opened()) return { outcome: refused('no-such-mailbox') }
     if (this.#verifying >= VERIFYING_MAX) return { outcome: refused('rate-limited', BUSY_RETRY_MS) }
     const { priority, ttlS, envelope } = request
     // Messages of low priority, such as receipts, do not wake the owner.
@@ -283,12 +285,13 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return this.#owner.oneTimeLeft
   }
 
+  /** To senders, the mailbox of a replaced identity no longer exists. That makes them look the user up again. */
   opened(): boolean {
-    return this.#owner.opened
+    return this.#owner.opened && this.ctx.storage.kv.get(REPLACED_KEY) === undefined
   }
 
   draw(request: PrekeyDraw) {
-    if (!this.#owner.opened) return undefined
+    if (!this.opened()) return undefined
     const result = this.#prekeys.draw(request, Date.now())
     const left = this.#owner.oneTimeLeft
     if (result.oneTime && left <= MAILBOX_PREKEYS_LOW)
@@ -336,6 +339,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   vacate(reason: 'device-removed' | 'identity-replaced'): void {
     for (const socket of this.sockets.all.keys()) this.sockets.close(socket, reason)
     if (!this.#owner.opened) return
+    if (reason === 'identity-replaced') this.ctx.storage.kv.put(REPLACED_KEY, true)
     this.deletePrekeys()
     const firstPage = () => this.#machine.page(undefined, Infinity, Date.now())?.envelopes ?? []
     for (let page = firstPage(); page.length > 0; page = firstPage())

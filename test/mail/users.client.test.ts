@@ -155,6 +155,24 @@ it('mail to a known user is queued while the sender is offline, and survives a r
     .toContainEqual({ id: messageId, to: bob.waypost.id, ...bob.user, state: 'read' })
 })
 
+it.for(['still listed', 'signed out'])(
+  'mail follows a user to a new identity, even after send() has timed out, if the old device is %s',
+  { tags: ['slow'] },
+  async (device) => {
+    const [ada, old] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
+    const { id: first } = await ada.dm.send('before', { to: old.user })
+    await expect.poll(() => ada.states(first)).toContain('read')
+    if (device === 'signed out') await old.waypost.signOut()
+    const bob = await openUser(edge.url, old.user.userId, 2, { version: 2, replace: { identity: true } })
+    const received: unknown[] = []
+    bob.channel('dm').on('message', (text) => received.push(text))
+    const late = await ada.dm.send('after', { to: old.user, timeoutMs: 5 }).catch((error) => error)
+    await expect.poll(() => ada.states(late.messageId)).toEqual(['delivered', 'read'])
+    expect([received, ada.receipts.at(-1)?.to]).toEqual([['after'], bob.id])
+    expect(await codeOf(ada.dm.send('Hi', { to: old.waypost.id }))).toBe('peer-unreachable')
+  },
+)
+
 it('rooms, requests and streams find the connected peers of a user, even without a persistent identity', async () => {
   const [adaId, bobId] = [newUser('ada'), newUser('bob')]
   const connect = async (userId: string) => ({ waypost: await openClient(edge.url, withAccess({ userId })) })

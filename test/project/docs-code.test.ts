@@ -50,7 +50,7 @@ it('type-checks every code example in the documentation against the client', { t
   const folder = mkdtempSync(join(root, 'dist', 'docs-'))
   try {
     // package.build.test.ts checks a Worker like the one in docs/guides/own-worker.md.
-    const blocks = pages.flatMap(codeOf).filter(([, code]) => !code.includes("from 'waypost/edge'"))
+    const blocks = pages.flatMap(codeOf).filter(([, code]) => !code.includes("from 'waypost/edge"))
     expect(blocks.length).toBeGreaterThan(25)
     for (const [name, code] of [...blocks, ['known.ts', KNOWN]])
       writeFileSync(join(folder, name as string), code as string)

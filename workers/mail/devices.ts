@@ -43,4 +43,9 @@ export const devices: DeviceStore = {
     const slot = await mailbox(c, owner).removeDevice(device, c.get('access')?.issuedAt?.getTime() ?? 0)
     if (slot >= 0) await mailbox(c, owner, slot).vacate(reason)
   },
+  async retire(c, owner) {
+    // The first mailbox takes the requests that name no device, so it must refuse them even if its own device was removed earlier.
+    await mailbox(c, owner).vacate('identity-replaced')
+    for (const { id } of await devices.list(c, owner)) await devices.remove(c, owner, id, 'identity-replaced')
+  },
 }

@@ -49,6 +49,8 @@ export interface DeviceStore {
     device: string,
     reason: 'device-removed' | 'identity-replaced',
   ): Promise<void>
+  /** Removes all devices of a replaced identity, and refuses further mail for it. */
+  retire(c: EdgeContext, owner: PeerId): Promise<void>
 }
 
 declare module '../core/feature.ts' {
@@ -165,8 +167,7 @@ async function enrolCaller(c: EdgeContext): Promise<Response> {
   if (before?.id !== id) entryChanged(c, userId, [id, ...entry.previousIds])
   // A repeated request finishes a replacement that was interrupted here.
   if (previousId !== undefined && (before?.id !== id || request.replaces === 'any'))
-    for (const device of (await devices?.list(c, previousId)) ?? [])
-      await devices?.remove(c, previousId, device.id, 'identity-replaced')
+    await devices?.retire(c, previousId)
   const refusal = await devices?.add(c, id, request.device, request.replacesDevice)
   if (refusal !== undefined) return refuse(c, ...refusalOf(refusal))
   return c.json({ user: { userId, id, previousIds: entry.previousIds, note: entry.note } })

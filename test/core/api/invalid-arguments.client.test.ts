@@ -41,7 +41,7 @@ describe('connect', () => {
     ['a number as the identity', EDGE, { identity: 7 }, TypeError, /connect: identity must be a name/],
     ['null as the identity', EDGE, { identity: null }, TypeError, /connect: identity must be a name/],
     ['an identity without a name', EDGE, { identity: {} }, TypeError, /connect: identity: name/],
-    ['an invalid identity name', EDGE, { identity: '../alice' }, RangeError, /connect: identity is not/],
+    ['an invalid identity name', EDGE, { identity: 'ali ce' }, RangeError, /connect: identity is not/],
     ['an overlong identity name', EDGE, { identity: 'a'.repeat(65) }, RangeError, /connect: identity is not/],
     [
       'a misspelt identity option',
@@ -78,7 +78,7 @@ describe('the methods of identitiesIn()', () => {
   it.each<[string, () => Promise<unknown>, new () => Error, RegExp]>([
     ['an empty name', () => kept.forget(''), RangeError, /forget: name/],
     ['a name that is not a string', () => kept.forget(loosely(7)), TypeError, /forget: name/],
-    ['a name that is a path', () => kept.forget('a/b'), RangeError, /forget: name/],
+    ['a name with a control character', () => kept.forget('a\0b'), RangeError, /forget: name/],
     ['a passphrase as the options', () => kept.export('a', 'p', loosely('p')), TypeError, /export: options/],
     [
       'a misspelt option',
