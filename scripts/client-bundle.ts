@@ -17,7 +17,7 @@ const COMPILE_AHEAD = '//# allFunctionsCalledOnLoad'
  * An application may import these modules without `connect`. They get a separate chunk, because bundlers are best at removing unused code
  * when it fills a whole file.
  */
-const WITHOUT_CONNECT = /[\\/](errors|version)\.ts$/
+const WITHOUT_CONNECT = /[\\/]base[\\/](errors|version)\.ts$/
 /** JavaScript implementations of the cryptographic algorithms, for browsers that lack native support. */
 const CRYPTOGRAPHY = /\/crypto\/(noble|hybrid-kem|suite-selector)\.ts$/
 /** Servers import this module through `waypost/token`, and should not have to load the client with it. */
@@ -30,6 +30,16 @@ const SMALL = /\/tokens\.ts$/
  */
 const LATER =
   /\/(client|protocol)\/core\/(?!.*(identity\/|storage\/|access\/|blake3|tunnel-socket|tunnel\/events))/
+
+/**
+ * The package keeps its names, layout and doc comments, but its constants are folded into the code that uses them. An application's bundler
+ * cannot do that later, because it turns each top-level `const` into a `var` first.
+ */
+const FOLD_CONSTANTS = {
+  compress: { sequences: false, joinVars: false },
+  mangle: false,
+  codegen: { removeWhitespace: false },
+}
 
 export interface ClientBundleOptions {
   /** The source path of each entry point, keyed by its output name. */
@@ -83,7 +93,7 @@ export async function bundleClient({
   })
   const { output } = await bundle.generate({
     format: 'es',
-    minify: isPage,
+    minify: isPage || FOLD_CONSTANTS,
     ...(isPage && { postBanner: COMPILE_AHEAD }),
     chunkFileNames: chunkNames,
     codeSplitting: {

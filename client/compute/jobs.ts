@@ -3,9 +3,9 @@
 import type { Frame } from '../../protocol/compute/frames.ts'
 import { DATA_BYTES_MAX, PEERS_MAX, STUCK_MS } from '../../protocol/compute/limits.ts'
 import { Job, type JobEffect, type JobInput } from '../../protocol/compute/tasks/machine.ts'
+import { unlessMalformed } from '../../protocol/core/base/basic-codecs.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { unlessMalformed } from '../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
 import {

@@ -5,7 +5,7 @@
 // On a closed edge, a peer may also leave because its access was revoked. On such an edge, a departed peer therefore counts as a member
 // only while we are disconnected from the room ourselves, and so cannot know why the peer left.
 
-import { DOCUMENT_SCOPE } from '../../protocol/core/base/names.ts'
+import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { openHolder } from '../connections/index.ts'

@@ -1,9 +1,9 @@
 // Tracks a client's open documents, and connects each replica to the client's storage, sockets and links.
 
+import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { DOCUMENT_SCOPE } from '../../protocol/core/base/names.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import type { SocketEnd } from '../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'

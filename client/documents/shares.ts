@@ -1,10 +1,10 @@
 // Sends, receives and deletes shares, which tell a user that an admin has added them to a document (protocol/documents/shares.ts).
 
+import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
+import { tryDecode } from '../../protocol/core/base/basic-codecs.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { tryDecode } from '../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { DOCUMENT_SCOPE } from '../../protocol/core/base/names.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
 import { open, seal } from '../../protocol/core/crypto/hpke.ts'
 import {

@@ -9,9 +9,9 @@
 // A copy for our own devices (`copyToSelf`) is a mail message to our own identity, with an id of its own. It contains the recipient and
 // the original message, and is only unpacked if our own identity has sent it.
 
+import { unlessMalformed } from '../../protocol/core/base/basic-codecs.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { unlessMalformed } from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'

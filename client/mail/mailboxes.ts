@@ -4,7 +4,8 @@
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
+import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { mailSubprotocols } from '../../protocol/mail/frames.ts'
 import { MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../../protocol/mail/limits.ts'
@@ -191,7 +192,7 @@ export class Mailboxes {
       lost: () => markLost(mailbox, undefined, socket.cause),
       ended: (error, reason) => {
         this.#listener.ended(
-          reason === 'device-removed' ? new WaypostError(reason, 'this device has been removed') : error,
+          reason === 'device-removed' ? identityError(reason, 'this device has been removed') : error,
         )
         const problem = socket.cause ?? `the connection to the mailbox ended: ${reason}`
         markLost(mailbox, reason === 'superseded' ? 'superseded' : 'failed', problem)

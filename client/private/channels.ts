@@ -1,8 +1,8 @@
 // The channels of private routes. They reuse the client's ordinary channels, but send over private routes
 // instead of links, and support neither streams nor files.
 
+import { unlessMalformed } from '../../protocol/core/base/basic-codecs.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
-import { unlessMalformed } from '../../protocol/core/base/codec.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'

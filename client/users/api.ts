@@ -1,6 +1,7 @@
 // `waypost/users`: looks up users in the directory of a closed edge, and lists and removes the devices of this client's identity.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { safetyNumber } from '../../protocol/users/directory.ts'
 import { hostOf, type PeerId, type Waypost } from '../core/index.ts'
@@ -82,7 +83,7 @@ export async function removeDevice(waypost: Waypost, deviceId: string): Promise<
   const users = usersOf(waypost)
   const wasListed = await users.removeDevice(deviceId)
   if (deviceId === (await users.deviceId()))
-    await client.close(new WaypostError('device-removed', 'this device has been removed'))
+    await client.close(identityError('device-removed', 'this device has been removed'))
   else if (!wasListed)
     throw new WaypostError('not-found', 'there is no such device', {
       hint: 'Pass an `id` from `listDevices()`.',

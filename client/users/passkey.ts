@@ -2,6 +2,7 @@
 // server challenge, and its signature is ignored.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { checkOptions } from '../core/index.ts'
 
 export interface PasskeyOptions {
@@ -60,7 +61,7 @@ async function outputOf(request: Promise<Credential | null>) {
     // For privacy, browsers do not say whether the user cancelled or has no passkey.
     if (cause.name === 'NotAllowedError' || cause.name === 'AbortError')
       throw new WaypostError('aborted', 'the passkey prompt was cancelled, or found no passkey', { cause })
-    throw new WaypostError('secret-failed', `the passkey could not be used: ${cause.message}`, { cause })
+    throw identityError('secret-failed', `the passkey could not be used: ${cause.message}`, { cause })
   })) as PublicKeyCredential
   const { prf } = credential.getClientExtensionResults()
   const first = prf?.results?.first as ArrayBuffer | undefined

@@ -1,6 +1,7 @@
 // Sends requests to the routes of the users feature, and converts their failures into errors for the application.
 
 import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
+import { IDENTITY_HINTS } from '../../protocol/core/base/identity-errors.ts'
 import { type EdgeAccess, type EdgeRequest, readEdgeError, responseError } from '../core/index.ts'
 
 const REFUSALS: Readonly<Record<string, readonly [code: ErrorCode, hint?: string]>> = {
@@ -13,8 +14,8 @@ const REFUSALS: Readonly<Record<string, readonly [code: ErrorCode, hint?: string
     "Name the identity after the user's id, and give each user another secret.",
   ],
   'identity-replaced': ['identity-replaced'],
-  'device-removed': ['device-removed'],
-  'too-many-devices': ['too-many-devices'],
+  'device-removed': ['device-removed', IDENTITY_HINTS['device-removed']],
+  'too-many-devices': ['too-many-devices', IDENTITY_HINTS['too-many-devices']],
   'token-stale': [
     'not-allowed',
     "Return a new token from each call of `token()`, and check your server's clock.",

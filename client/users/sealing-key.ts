@@ -5,6 +5,7 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import * as t from '../../protocol/core/base/codec.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { isKeyOf } from '../../protocol/core/identity/keys.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -37,10 +38,7 @@ export async function fetchKeys(
 ): Promise<UserKeys> {
   const answer = await request<{ keys?: string }>(edge, `v1/users?keysOf=${user.id}`)
   if (answer.keys === undefined)
-    throw new WaypostError(
-      'user-unknown',
-      `the user '${user.userId}' has never connected to ${edge.url.origin}`,
-    )
+    throw identityError('user-unknown', `the user '${user.userId}' has never connected to ${edge.url.origin}`)
   const keys = t.tryDecode(PUBLISHED_KEYS, fromBase64url(answer.keys) ?? NO_BYTES)
   const isOwn = keys !== undefined && (await isKeyOf(suite.hash, parsePeerId(user.id), keys.signingKey))
   if (isOwn && (await suite.signatures.verify(keys.signingKey, CONTEXT, keys.sealingKey, keys.signature)))

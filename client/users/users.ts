@@ -10,6 +10,7 @@ import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
+import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { PEER_ID_BYTES, type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { EnrolRequest, UserEntry, UserRecord } from '../../protocol/users/directory.ts'
@@ -130,8 +131,7 @@ export class Users {
   async find(userId: string, { isFresh = false } = {}): Promise<UserRecord> {
     if (typeof userId !== 'string') throw new TypeError('userId must be a string')
     const record = await this.#lookUp(['userId', userId], isFresh)
-    if (record === undefined)
-      throw new WaypostError('user-unknown', `the user '${userId}' has never connected`)
+    if (record === undefined) throw identityError('user-unknown', `the user '${userId}' has never connected`)
     return record
   }
 

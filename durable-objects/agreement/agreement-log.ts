@@ -17,7 +17,7 @@ import {
   NETWORK_ROOM,
 } from '../../protocol/agreement/settings.ts'
 import type { Vertex } from '../../protocol/agreement/types.ts'
-import { encode } from '../../protocol/core/base/codec.ts'
+import { encode } from '../../protocol/core/base/basic-codecs.ts'
 import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts'
 import { KIB, MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'

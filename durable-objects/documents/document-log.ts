@@ -4,7 +4,7 @@
 // Cloudflare's output gate holds back messages until earlier writes are durable, so any entry that a client
 // receives has been stored.
 
-import { encode } from '../../protocol/core/base/codec.ts'
+import { encode } from '../../protocol/core/base/basic-codecs.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'

@@ -12,7 +12,7 @@ import {
   PEER_SOCKETS_MAX,
   SIGNERS_MAX,
 } from '../../protocol/agreement/limits.ts'
-import { tryDecode } from '../../protocol/core/base/codec.ts'
+import { tryDecode } from '../../protocol/core/base/basic-codecs.ts'
 import { roomObjectName } from '../../protocol/core/base/names.ts'
 import { openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'

@@ -3,7 +3,7 @@
 
 import { readChallenge } from '../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../protocol/core/admission/limits.ts'
-import { audienceOf } from '../../protocol/core/admission/pass.ts'
+import { audienceOf } from '../../protocol/core/admission/pass-request.ts'
 import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
 import { nonceSearcher, sha256Block } from '../../protocol/core/admission/proof-of-work-solver.ts'
 import { concat } from '../../protocol/core/base/bytes.ts'

@@ -4,6 +4,7 @@ import { existsSync, globSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { HINTS } from '../../protocol/core/base/errors.ts'
+import { IDENTITY_HINTS } from '../../protocol/core/base/identity-errors.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
 import { root } from '../../scripts/paths.ts'
 import { SETTINGS } from '../../scripts/wrangler-vars.ts'
@@ -96,6 +97,6 @@ describe('documents', () => {
   })
 
   it('has a full-sentence hint for every error code', () => {
-    for (const hint of Object.values(HINTS)) expect(hint).toMatch(/^[A-Z].+[.?]$/)
+    for (const hint of Object.values({ ...HINTS, ...IDENTITY_HINTS })) expect(hint).toMatch(/^[A-Z].+[.?]$/)
   })
 })

@@ -22,7 +22,7 @@ if (room.peers.length > 0) chat.send('Hello').then(done)
 `
 
 export interface LoadedScripts {
-  readonly files: number
+  readonly files: readonly string[]
   readonly gzippedBytes: number
 }
 
@@ -57,12 +57,11 @@ export class ChatPage {
 
   /** Opens two pages, and returns the scripts that each of them loads before the first message arrives. */
   async firstMessage(browser: TestBrowser, edge: string): Promise<readonly LoadedScripts[]> {
-    const pages: Page[] = []
-    for (const _ of ['waits', 'writes']) {
-      const page = await browser.emptyPage()
+    // A page loads its features five seconds after it has joined. Both tabs are created first, so that the first page waits only briefly.
+    const pages = [await browser.emptyPage(), await browser.emptyPage()]
+    for (const page of pages) {
       await page.goto(`${this.url}#${edge}`)
       await page.waitForFunction('globalThis.joined')
-      pages.push(page)
     }
     return Promise.all(pages.map(loadedScripts))
   }
@@ -81,7 +80,7 @@ async function loadedScripts(page: Page): Promise<LoadedScripts> {
       ({ name, startTime }) => new URL(name).pathname.endsWith('.js') && startTime < messageAtMs,
     )
     return {
-      files: scripts.length,
+      files: scripts.map(({ name }) => new URL(name).pathname),
       gzippedBytes: scripts.reduce((sum, { encodedBodySize }) => sum + encodedBodySize, 0),
     }
   })

@@ -3,7 +3,8 @@
 
 import { type EdgeKeys, edgeKeys, parseSecret } from '../../protocol/core/admission/keys.ts'
 import { PASS_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
-import { audienceOf, mintPass, type Pass } from '../../protocol/core/admission/pass.ts'
+import { mintPass, type Pass } from '../../protocol/core/admission/pass.ts'
+import { audienceOf } from '../../protocol/core/admission/pass-request.ts'
 import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'

@@ -1,7 +1,7 @@
 // Checks the deployment's ADMIN_TOKEN in constant time. We do not block IP addresses after failed attempts, because 32 random bytes cannot
 // be guessed and the administrator might share an address with the attacker.
 
-import { equalMacs } from '../../protocol/core/crypto/suite.ts'
+import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
 import { sha256Of } from './admission-context.ts'
 import { recordAdminRequest } from './audit.ts'
 import type { EdgeContext } from './feature.ts'

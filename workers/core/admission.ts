@@ -4,9 +4,9 @@
 
 import { type AdmissionRefusal, makeChallenge } from '../../protocol/core/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/admission/limits.ts'
-import { audienceOf, checkPass, type Pass } from '../../protocol/core/admission/pass.ts'
+import { checkPass, type Pass } from '../../protocol/core/admission/pass.ts'
 import { decidePass, type IssuedPass, PASS_REQUEST_BYTES } from '../../protocol/core/admission/pass-issuer.ts'
-import { socketOfRoom } from '../../protocol/core/admission/pass-request.ts'
+import { audienceOf, socketOfRoom } from '../../protocol/core/admission/pass-request.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { sessionOf } from '../../protocol/core/identity/keys.ts'
 import { offeredJoin, offeredPass, offersWaypost } from '../../protocol/core/room/upgrade-headers.ts'

@@ -1,9 +1,9 @@
 // Routes for shared documents: opening the socket to a document's log, checking which documents have changed, and telling a user about a
 // document that they have been added to (protocol/documents/shares.ts).
 
+import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { DOCUMENT_SCOPE } from '../../protocol/core/base/names.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { PAYERS } from '../../protocol/core/edge/budget/limits.ts'

@@ -1,7 +1,7 @@
 // Finds the mailbox that a request addresses, and declares who may use it. An owner's pass must have the
 // mailbox id as its subject. Senders need no pass, because each envelope carries its own proof.
 
-import { audienceOf } from '../../protocol/core/admission/pass.ts'
+import { audienceOf } from '../../protocol/core/admission/pass-request.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import {

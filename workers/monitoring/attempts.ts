@@ -9,7 +9,7 @@
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { HOUR_MS } from '../../protocol/core/base/units.ts'
-import { equalMacs } from '../../protocol/core/crypto/suite.ts'
+import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
 import type { AttemptInfo } from '../../protocol/core/edge/bootstrap.ts'
 import { ATTEMPT_REPORTS_MAX } from '../../protocol/core/webrtc/paths/limits.ts'
 import { NAT_TYPES } from '../../protocol/core/webrtc/paths/nat.ts'

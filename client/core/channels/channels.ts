@@ -30,7 +30,6 @@ import { checkChoice, checkOptions } from '../base/options.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { Handling } from '../link/peer-link.ts'
 import { type ChannelMessage, type ChannelOwner, type ReceivedMessage, reject } from './messages.ts'
-import type { IncomingStream } from './transfers.ts'
 
 interface SentRequest {
   /** The only endpoint whose reply is accepted. */
@@ -142,9 +141,6 @@ const CHANNEL_BYTES = 8_192
 /** Added to the size of each waiting message, to account for the memory of its bookkeeping. */
 const WAITING_OVERHEAD_BYTES = 512
 
-/** How many streams and files may wait for a channel's first listener. Further ones are refused. */
-const WAITING_STREAMS_MAX = 16
-
 export function isReservedChannel(name: string): boolean {
   return name.startsWith(RESERVED)
 }
@@ -217,10 +213,10 @@ export class Channels<From extends Contact> {
     const isWellFormed = typeof channel === 'string' && channel.length <= NAME_LENGTH_MAX
     if (!isWellFormed || !(id instanceof Uint8Array) || id.length !== MESSAGE_ID_BYTES)
       return this.#reject(message, 'invalid')
-    if (this.#channels.has(channel)) return this.#channel(channel).receive(message)
-    if (isReservedChannel(channel)) return this.#reject(message, 'invalid')
-    if (!this.#admitName(channel, message.from)) return this.#reject(message, 'overloaded')
-    this.#channel(channel).receive(message)
+    if (isReservedChannel(channel) && !this.#channels.has(channel)) return this.#reject(message, 'invalid')
+    const named = this.admit(channel, message.from)
+    if (named === undefined) this.#reject(message, 'overloaded')
+    else named.receive(message)
   }
 
   #reject(message: ChannelMessage<From>, reason: Rejection): void {
@@ -228,11 +224,13 @@ export class Channels<From extends Contact> {
     if (reason === 'overloaded') this.#owner.overflowed?.(message)
   }
 
-  receiveStream(incoming: IncomingStream, from: From): void {
-    if (incoming.resume) incoming.resume()
-    else if (!this.#channels.has(incoming.channel) && !this.#admitName(incoming.channel, from))
-      incoming.stream.refuse('too-many-waiting')
-    else this.#channel(incoming.channel).receiveStream(incoming, from)
+  /** Returns the channel that a peer has named. Returns undefined if it is new, and the peer has used up its buffer limit. */
+  admit(name: string, from: From): NamedChannel<From> | undefined {
+    if (!this.#channels.has(name)) {
+      if (!this.#hold(from, CHANNEL_BYTES)) return undefined
+      this.#chargedTo.set(name, from)
+    }
+    return this.#channel(name)
   }
 
   /** Emits the receipt on the named channel, or on all channels. */
@@ -277,12 +275,6 @@ export class Channels<From extends Contact> {
     })
     this.#channels.set(name, channel)
     return channel
-  }
-
-  #admitName(name: string, from: From): boolean {
-    const hasSpace = this.#hold(from, CHANNEL_BYTES)
-    if (hasSpace) this.#chargedTo.set(name, from)
-    return hasSpace
   }
 
   /** Reserves space for waiting messages, or releases it if `bytes` is negative. Returns false if there is not enough space. */
@@ -370,7 +362,8 @@ class NamedChannel<From> {
     'file',
     'receipt',
   ])
-  readonly #streams: { readonly incoming: IncomingStream; readonly from: From }[] = []
+  /** Undefined until the first stream or file arrives. See waiting-streams.ts. */
+  streams: { deliver(): void } | undefined
   /** In order of arrival: messages that wait for a listener, for their schema, or for an earlier message. */
   readonly #waiting = new Set<WaitingMessage<From>>()
   /** Waiting messages that have passed validation and still occupy their link's flow control window. */
@@ -384,7 +377,10 @@ class NamedChannel<From> {
       on: (event, listener) => {
         const remove = this.listeners.add(event, listener)
         // Deliver in a microtask, because the caller of `on()` may not be ready until the call has returned.
-        queueMicrotask(() => this.#deliverWaiting())
+        queueMicrotask(() => {
+          this.streams?.deliver()
+          this.#deliverMessages()
+        })
         return remove
       },
     }
@@ -446,33 +442,6 @@ class NamedChannel<From> {
     this.#waiting.delete(waiting)
     this.#inWindow.delete(waiting)
     if (waiting.cost !== undefined) this.#port.hold(waiting.message.from, -waiting.cost)
-  }
-
-  /** Accepts a stream or a file offer, and holds it until the channel has a listener. Flow control limits the data that it can buffer. */
-  receiveStream(incoming: IncomingStream, from: From): void {
-    this.#deliverStreams()
-    if (!this.listeners.has(incoming.file ? 'file' : 'stream') && this.#streams.length >= WAITING_STREAMS_MAX)
-      return incoming.stream.refuse('too-many-waiting')
-    incoming.stream.accept()
-    this.#streams.push({ incoming, from })
-    this.#deliverStreams()
-  }
-
-  /** Delivers waiting streams and file offers, and discards those that their senders have cancelled in the meantime. */
-  #deliverStreams(): void {
-    for (const waiting of this.#streams.splice(0)) {
-      const { incoming, from } = waiting
-      const { stream, file } = incoming
-      if (stream.hasFailed) stream.reset()
-      else if (!this.listeners.has(file ? 'file' : 'stream')) this.#streams.push(waiting)
-      else if (file) this.listeners.emit('file', file, { from })
-      else this.listeners.emit('stream', stream, { from })
-    }
-  }
-
-  #deliverWaiting(): void {
-    this.#deliverStreams()
-    this.#deliverMessages()
   }
 
   #deliverMessages(): void {

@@ -1,7 +1,7 @@
 // The interface between channels and their owner, which is a room or the client, and the messages that pass between the two.
 
+import { unlessMalformed } from '../../../protocol/core/base/basic-codecs.ts'
 import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
-import { unlessMalformed } from '../../../protocol/core/base/codec.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { isPosition, type Position } from '../../../protocol/core/room/delivery/messages.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'

@@ -4,8 +4,8 @@ import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { lacks } from '../../../protocol/core/room/client/roster.ts'
-import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Contact } from '../api.ts'
+import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
+import type { Contact, Fields, Peer } from '../api.ts'
 import type { Endpoint, WaypostStream } from '../base/types.ts'
 import type { ClientParts } from '../client-parts.ts'
 import type { ClientFeatures } from '../extensions.ts'
@@ -16,6 +16,7 @@ import type { PeerStream, Remote } from '../streams/stream.ts'
 import type { Channels } from './channels.ts'
 import { Downloads } from './files/receive.ts'
 import { type IncomingStream, notConnectedError, receiveStream } from './transfers.ts'
+import { passToChannel } from './waiting-streams.ts'
 
 /** How long `close()` waits for peers to be notified that their streams have ended. */
 const FLUSH_TIMEOUT_MS = 1_000
@@ -25,6 +26,15 @@ const CHANNEL_STREAM = 'waypost/channel'
 
 export type StreamHandler = (stream: WaypostStream, from: Endpoint) => void
 
+interface StreamsRoom {
+  readonly channels: Channels<Peer<Fields>>
+  admitContent(
+    from: Endpoint,
+    receive: (peer: Peer<Fields>) => void,
+    refuse: (reason: Rejection) => void,
+  ): void
+}
+
 export interface StreamsOwner {
   readonly parts: ClientParts
   /** The receivers of streams by label. Streams with other labels are refused. */
@@ -32,7 +42,7 @@ export interface StreamsOwner {
   readonly links: Links
   readonly features: ClientFeatures | undefined
   readonly channels: Channels<Contact>
-  readonly views: ReadonlyMap<string, { receiveStream(from: Endpoint, incoming: IncomingStream): void }>
+  readonly views: ReadonlyMap<string, StreamsRoom>
   dropped(reason: DropReason): void
 }
 
@@ -69,10 +79,15 @@ export class Streams {
     // A blocked peer gets the same refusal as a peer that shares no room with us.
     if (links.blocked.has(from.id)) stream.refuse('not-a-member')
     // The sender may not have been announced as a member yet. In that case, the room holds the stream until the announcement.
-    else if (view !== undefined) view.receiveStream(from, incoming)
+    else if (view !== undefined)
+      view.admitContent(
+        from,
+        (peer) => passToChannel(view.channels, incoming, peer),
+        (reason) => stream.refuse(reason === 'not-allowed' ? reason : 'not-a-member'),
+      )
     else if (incoming.room !== '' || !from.isVisible) stream.refuse('not-a-member')
     else if (lacks(from, DENIED.mail)) stream.refuse('not-allowed')
-    else channels.receiveStream(incoming, { id: from.id, userId: from.access?.userId })
+    else passToChannel(channels, incoming, { id: from.id, userId: from.access?.userId })
   }
 
   open(label: string, link: PeerLink): PeerStream {

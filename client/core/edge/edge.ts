@@ -5,8 +5,8 @@ import {
   PASS_RENEWAL_MS,
   PROOF_OF_WORK_BYTES,
 } from '../../../protocol/core/admission/limits.ts'
-import { audienceOf } from '../../../protocol/core/admission/pass.ts'
 import {
+  audienceOf,
   encodePassRequest,
   makeClientChallenge,
   socketOfRoom,

@@ -7,11 +7,11 @@
 // automatically. So a refusal of that token is remembered, and the application's server is not called again until the user may have signed
 // in (see `forgetRefusal`).
 
-import { TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
+import { documentOf, TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { documentOf, isReservedName } from '../../../protocol/core/base/names.ts'
+import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { ConnectOptions } from '../api.ts'
 

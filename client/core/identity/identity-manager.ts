@@ -1,7 +1,8 @@
 // Creates, opens, lists, exports, imports, replaces and deletes the persistent identities on a device.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
+import { type IdentityCode, WaypostError } from '../../../protocol/core/base/errors.ts'
+import { identityError } from '../../../protocol/core/base/identity-errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { Subtle, SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
@@ -346,7 +347,7 @@ async function exportBackup(
   return text
 }
 
-const BACKUP_CODES: Readonly<Record<BackupProblem, readonly [ErrorCode, string]>> = {
+const BACKUP_CODES: Readonly<Record<BackupProblem, readonly [IdentityCode, string]>> = {
   damaged: ['backup-damaged', 'this text is not a complete backup; copy all of it'],
   newer: ['backup-damaged', 'this backup is from a newer version of Waypost; update this application'],
   'wrong-passphrase': ['wrong-passphrase', 'the passphrase of the backup is wrong'],
@@ -365,10 +366,10 @@ async function importBackup(
   const lock = takeOption('import', 'lock', options)
   const { device, cryptography } = await deviceFor(directory)
   const taken = () =>
-    new WaypostError('identity-taken', `there is already an identity '${name}' ${device.where}`)
+    identityError('identity-taken', `there is already an identity '${name}' ${device.where}`)
   if ((await read(device, name)) !== undefined) throw taken()
   const root = await openBackup(cryptography, backup, passphrase)
-  if (typeof root === 'string') throw new WaypostError(...BACKUP_CODES[root])
+  if (typeof root === 'string') throw identityError(...BACKUP_CODES[root])
   const secrets = newSecrets(cryptography.suite.random, root)
   const database = await device.open(name)
   try {
@@ -437,7 +438,7 @@ async function add(
   return (await database.add({ id, locked, sealed, key }, overwrites)) ? id : undefined
 }
 
-const OPEN_CODES: Readonly<Record<OpenProblem, readonly [ErrorCode, string]>> = {
+const OPEN_CODES: Readonly<Record<OpenProblem, readonly [IdentityCode, string]>> = {
   damaged: ['identity-damaged', 'is damaged; forget it and import a backup'],
   locked: ['identity-locked', 'needs its passphrase'],
   'wrong-passphrase': ['wrong-passphrase', 'cannot be opened with this passphrase'],
@@ -452,7 +453,7 @@ async function secretsOf(
 ): Promise<Secrets> {
   const failed = (problem: OpenProblem, more = '') => {
     const [code, why] = OPEN_CODES[problem]
-    return new WaypostError(code, `the identity '${name}' ${device.where} ${why}${more}`)
+    return identityError(code, `the identity '${name}' ${device.where} ${why}${more}`)
   }
   if (stored === undefined) throw notFound(device, name)
   if (stored === 'damaged') throw failed(stored)
@@ -474,7 +475,7 @@ function describe(
 }
 
 function notFound(device: Device, name: string): WaypostError {
-  return new WaypostError('identity-unknown', `there is no identity '${name}' ${device.where}`)
+  return identityError('identity-unknown', `there is no identity '${name}' ${device.where}`)
 }
 
 function wipe(secrets: Secrets): void {

@@ -2,6 +2,7 @@
 
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { identityError } from '../../../protocol/core/base/identity-errors.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 import { IDENTITY_SECRET_LABEL } from '../../../protocol/core/identity/root-key.ts'
 import {
@@ -47,7 +48,7 @@ async function answerOf(source: IdentitySecret): Promise<unknown> {
     const why = (cause as Error | undefined)?.message ?? cause
     // A failed request is worth repeating, and `fetch` reports one as a TypeError. A passkey prompt that the user has cancelled is not.
     const isTemporary = cause instanceof TypeError || answer instanceof Response
-    throw new WaypostError('secret-failed', `secret() failed: ${why}`, {
+    throw identityError('secret-failed', `secret() failed: ${why}`, {
       cause,
       ...(isTemporary && { retryAfterMs: RETRY_MS }),
     })

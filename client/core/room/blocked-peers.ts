@@ -1,6 +1,6 @@
 // Manages the peers that the application has blocked. With a persistent identity, the list is stored and survives a reload.
 
-import { parsePeerId } from '../../../protocol/core/identity/peer-id.ts'
+import { checkPeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { Fields } from '../api.ts'
 import type { ClientParts } from '../client-parts.ts'
 import type { Links } from '../link/links.ts'
@@ -16,7 +16,7 @@ interface BlockingClient {
 }
 
 export async function block(client: BlockingClient, peer: string, isBlocked: boolean): Promise<void> {
-  parsePeerId(peer) // Throws if the id is malformed.
+  checkPeerId(peer)
   setBlocked(client, peer, isBlocked)
   await client.parts.storage?.commit(new Map([[BLOCKED + peer, isBlocked ? new Uint8Array() : undefined]]))
 }

@@ -30,7 +30,6 @@ import {
   type ReceivedMessage,
   reject,
 } from '../channels/messages.ts'
-import type { IncomingStream } from '../channels/transfers.ts'
 import type { ClientFeatures } from '../extensions.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { ActiveRoom, RoomObserver } from './active-room.ts'
@@ -106,7 +105,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   readonly #listed = new Set<Member<Presence>>()
   #peers: readonly Peer<Presence>[] | undefined
   readonly #shared: Shared<RoomEvents<Presence>>
-  readonly #channels = new Channels<Peer<Presence>>(this)
+  readonly channels = new Channels<Peer<Presence>>(this)
   #presence: Partial<Presence> = {}
   #version = 0
   /** Undefined until the room first becomes large. */
@@ -149,7 +148,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
         handle.signal.throwIfAborted()
         this.updatePresence(changes)
       },
-      channel: (name, options) => this.#channels.open(name, options, handle),
+      channel: (name, options) => this.channels.open(name, options, handle),
       addMedia: (stream, options = {}) => {
         handle.signal.throwIfAborted()
         checkOptions('addMedia', options, ['to'])
@@ -186,7 +185,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   departed(endpoint: KnownMember, departure: Departure): void {
     if (!this.#isMember(endpoint.connectionId)) return
     this.delivery.removed(endpoint.connectionId, departure === 'left')
-    this.#channels.endpointLeft(endpoint)
+    this.channels.endpointLeft(endpoint)
     this.#dispatch({ kind: 'departed', member: endpoint.connectionId, hasLeft: departure === 'left' })
     this.#client.features?.membersChanged()
   }
@@ -386,7 +385,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   #openRoster(): Promise<RosterPresence | undefined> {
     const isClosed = () => this.#state === 'closed'
     this.#roster ??= loadPersistently(() => import('./roster-presence.ts'), isClosed).then((code) =>
-      code?.openRosterPresence(this, this.#client.parts, this.#active.connection, this.#channels),
+      code?.openRosterPresence(this, this.#client.parts, this.#active.connection, this.channels),
     )
     return this.#roster
   }
@@ -416,25 +415,20 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#admit({ from, bytes, followsJoin: true, proceed, refuse: () => this.dropped('not-a-member') })
   }
 
-  receiveStream(from: Endpoint, incoming: IncomingStream): void {
-    const refuse = (reason: Rejection) =>
-      incoming.stream.refuse(reason === 'not-allowed' ? reason : 'not-a-member')
-    this.#admitContent(from, (peer) => this.#channels.receiveStream(incoming, peer), refuse)
-  }
-
   /** See `RoomAccess.emitFrom`. */
   emitFrom(
     from: Endpoint,
     emit: (listeners: Pick<Shared<RoomEvents<Presence>>, 'emit'>, from: Peer<Presence>) => void,
   ): void {
-    this.#admitContent(
+    this.admitContent(
       from,
       (peer) => emit(this.#shared, peer),
       () => this.dropped('not-allowed'),
     )
   }
 
-  #admitContent(from: Endpoint, receive: (peer: Peer<Presence>) => void, refuse: Arrival['refuse']): void {
+  /** Calls `receive` for a stream or a call once its sender is a member with the right to send. */
+  admitContent(from: Endpoint, receive: (peer: Peer<Presence>) => void, refuse: Arrival['refuse']): void {
     const proceed = () => {
       const { endpoint, peer } = this.#members.get(from.connectionId) as Member<Presence>
       if (lacks(endpoint, DENIED.send)) refuse('not-allowed')
@@ -467,7 +461,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     if (lacks(member.endpoint, DENIED.send) && typeof channel === 'string' && !isReservedChannel(channel))
       return reject(this, message, 'not-allowed')
     member.receivedAtMs = nowMs()
-    this.#channels.receive({ ...message, from: member.peer })
+    this.channels.receive({ ...message, from: member.peer })
   }
 
   overflowed({ endpoint, position }: ReceivedMessage): void {
@@ -478,7 +472,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   // ---- sending -------------------------------------------------------------------------------------------------------
 
   get unsent(): number {
-    return this.#channels.unsent
+    return this.channels.unsent
   }
 
   checkRight(): void {
@@ -593,7 +587,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     queueMicrotask(() => this.#runner.stop())
     this.delivery.stopReceiving()
     void this.#roster?.then((roster) => roster?.close())
-    this.#channels.close(error)
+    this.channels.close(error)
     this.#client.features?.membersChanged()
   }
 }

@@ -1,8 +1,8 @@
 // Signs and verifies vertices, votes and proofs with ML-DSA. The machines receive only messages that have
 // passed these checks.
 
+import { tryDecode } from '../../core/base/basic-codecs.ts'
 import { concat, Reader, utf8, Writer } from '../../core/base/bytes.ts'
-import { tryDecode } from '../../core/base/codec.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
 import { type Hash, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
 import { Epoch, type Ledger } from '../ledger.ts'

@@ -158,3 +158,14 @@ export interface AccessRequest {
   /** The access granted by the verified token, if the edge has TOKEN_SECRET or TOKEN_JWKS_URL. */
   readonly access?: Access | undefined
 }
+
+/**
+ * A shared document's *scope* is this prefix followed by its id. Access checks and tokens use the scope where a room would use its name. The
+ * name of the hidden room in which the document's members meet starts with the scope too, so one decision covers both.
+ */
+export const DOCUMENT_SCOPE = 'waypost/document:'
+
+/** Returns the id of the document that a scope or a hidden room belongs to. */
+export function documentOf(room: string | undefined): string | undefined {
+  return room?.startsWith(DOCUMENT_SCOPE) ? room.slice(DOCUMENT_SCOPE.length).split('/')[0] : undefined
+}

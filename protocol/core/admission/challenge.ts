@@ -7,7 +7,8 @@
 // The tag holds the first bytes of the resource, which lets the edge reject a challenge for another resource without computing a hash.
 
 import { equalBytes, Reader, Writer } from '../base/bytes.ts'
-import { equalMacs, type Hash } from '../crypto/suite.ts'
+import { equalMacs } from '../crypto/equal-macs.ts'
+import type { Hash } from '../crypto/suite.ts'
 import { type EdgeKeys, type KeyRing, mac, ringOf } from './keys.ts'
 import {
   CHALLENGE_BYTES,

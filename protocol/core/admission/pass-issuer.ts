@@ -14,8 +14,8 @@ import {
   PROOF_OF_WORK_BYTES,
   SCOPE,
 } from './limits.ts'
-import { audienceOf, mintPass } from './pass.ts'
-import { NO_SOCKET } from './pass-request.ts'
+import { mintPass } from './pass.ts'
+import { audienceOf, NO_SOCKET } from './pass-request.ts'
 import { isValidProofOfWork, proofOfWorkBinding } from './proof-of-work.ts'
 
 /**

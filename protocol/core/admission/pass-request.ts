@@ -10,8 +10,8 @@
 // signatures there.
 
 import { concat, utf8, Writer } from '../base/bytes.ts'
-import { CONTEXTS } from '../crypto/contexts.ts'
-import type { SigningKey } from '../crypto/suite.ts'
+import { AUDIENCE_LABEL, CONTEXTS } from '../crypto/contexts.ts'
+import type { Hash, SigningKey } from '../crypto/suite.ts'
 import type { Challenge } from './challenge.ts'
 import { CHALLENGE_BYTES, PROOF_OF_WORK_PUZZLES, SCOPE } from './limits.ts'
 
@@ -47,4 +47,11 @@ export async function encodePassRequest(
     proofOfWork,
   ])
   return concat([challenge.bytes, made, key.publicKey, signature])
+}
+
+/** Returns the hash of `label ‖ length 2 ‖ origin ‖ length 2 ‖ network`, which identifies the edge and the network that a pass is for. */
+export function audienceOf(hash: Hash, origin: string, network: string): Promise<Uint8Array> {
+  const [o, n] = [utf8(origin), utf8(network)]
+  const named = new Writer(256).bytes(AUDIENCE_LABEL).u16(o.length).bytes(o).u16(n.length).bytes(n)
+  return hash.sha256(named.done())
 }

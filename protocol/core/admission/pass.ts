@@ -7,19 +7,13 @@
 
 import { equalBytes, Reader, utf8, Writer } from '../base/bytes.ts'
 import { fromBase64url, toBase64url } from '../base/encoding.ts'
-import { AUDIENCE_LABEL, NETWORK_LABEL } from '../crypto/contexts.ts'
-import { checkSize, equalMacs, type Hash, SIZES } from '../crypto/suite.ts'
+import { NETWORK_LABEL } from '../crypto/contexts.ts'
+import { equalMacs } from '../crypto/equal-macs.ts'
+import { checkSize, type Hash, SIZES } from '../crypto/suite.ts'
 import type { AdmissionRefusal } from './challenge.ts'
 import { type EdgeKeys, type KeyRing, MAC_BYTES, mac, ringOf } from './keys.ts'
 
 const NETWORK_TAG_BYTES = 10
-
-/** Returns the hash of `label ‖ length 2 ‖ origin ‖ length 2 ‖ network`, which identifies the edge and the network that a pass is for. */
-export function audienceOf(hash: Hash, origin: string, network: string): Promise<Uint8Array> {
-  const [o, n] = [utf8(origin), utf8(network)]
-  const named = new Writer(256).bytes(AUDIENCE_LABEL).u16(o.length).bytes(o).u16(n.length).bytes(n)
-  return hash.sha256(named.done())
-}
 
 /**
  * Returns the short hash that identifies the network in a pass. Ten bytes are enough: matching the tag of a given

@@ -54,6 +54,10 @@ export class Reader {
     return this.u32() * 2 ** 32 + this.u32()
   }
 
+  f64(): number {
+    return this.#view.getFloat64(this.#advance(8))
+  }
+
   /** Returns a view of the next bytes. Holding on to the view keeps the whole input in memory. */
   bytes(length: number): Uint8Array {
     const at = this.#advance(length)

@@ -1,7 +1,8 @@
 // Serializes application values as CBOR (RFC 8949). A value either arrives exactly as it was sent, or is rejected when
 // it is encoded.
 
-import { WireError } from './bytes.ts'
+import { Reader, WireError } from './bytes.ts'
+import { fromHex, toHex } from './encoding.ts'
 
 /** Maximum nesting depth of arrays and objects. It is enough for any real document, and far too shallow to overflow the stack. */
 const DEPTH_MAX = 200
@@ -49,10 +50,10 @@ export function encodeCbor(values: readonly unknown[], name: string): Uint8Array
  * not have produced.
  */
 export function decodeCbor(bytes: Uint8Array): readonly unknown[] {
-  const from = new Decoder(bytes)
+  const from = new Reader(bytes)
   const values: unknown[] = []
   try {
-    while (!from.isAtEnd) values.push(from.read(0))
+    while (from.remaining > 0) values.push(readValue(from, 0))
     return values
   } catch {
     throw new WireError('bad-value')
@@ -158,7 +159,7 @@ class Encoder {
     const digits = (value < 0n ? ~value : value).toString(16)
     const hex = digits.length % 2 === 0 ? digits : `0${digits}`
     this.#writeHead(TAG, value < 0n ? NEGATIVE_BIGINT : BIGINT)
-    this.#writeBytes(Uint8Array.from(hex.match(/../g) as string[], (byte) => Number.parseInt(byte, 16)))
+    this.#writeBytes(fromHex(hex))
   }
 
   #writeObject(value: object): void {
@@ -233,108 +234,75 @@ function stepTo(parent: object, child: unknown): string {
   return ''
 }
 
-/** Malformed input, including a read past the end, throws a native error, which `decodeCbor` converts to a WireError. */
-class Decoder {
-  readonly #bytes: Uint8Array
-  readonly #view: DataView
-  #at = 0
+/** Malformed input may throw any error, which `decodeCbor` converts to a WireError. `head` is the first byte of the value. */
+function readValue(from: Reader, depth: number, head = from.u8()): unknown {
+  if (head === FLOAT64) return from.f64()
+  const count = readCount(from, head)
+  const type = head >> 5
+  if (type === INTEGER) return count
+  if (type === NEGATIVE) return -1 - count
+  if (type === TEXT) return readText(from, count)
+  if (type === BYTES) return from.bytes(count).slice()
+  if (type === OTHER && count >= 20 && count < 24) return SIMPLE[count - 20]
+  if (depth === DEPTH_MAX || type === OTHER) throw new RangeError()
+  if (type === ARRAY) return readItems(from, count, depth)
+  return type === OBJECT ? readFields(from, count, depth) : readTagged(from, count, depth)
+}
 
-  constructor(bytes: Uint8Array) {
-    this.#bytes = bytes
-    this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
+function readCount(from: Reader, head: number): number {
+  const info = head & 31
+  if (info < 24) return info
+  if (info === 25) return from.u16()
+  const count = from.u64()
+  if (info !== 27 || !Number.isSafeInteger(count)) throw new RangeError()
+  return count
+}
+
+/** A forged item count cannot exhaust memory, because reading fails at the end of the input. */
+function readItems(from: Reader, count: number, depth: number): unknown[] {
+  const items: unknown[] = []
+  for (let i = 0; i < count; i++) items.push(readValue(from, depth + 1))
+  return items
+}
+
+function readFields(from: Reader, count: number, depth: number): object {
+  const fields: Record<string, unknown> = {}
+  for (let i = 0; i < count; i++) {
+    const key = readValue(from, DEPTH_MAX)
+    if (typeof key !== 'string' || key === '__proto__') throw new RangeError()
+    fields[key] = readValue(from, depth + 1)
   }
+  return fields
+}
 
-  get isAtEnd(): boolean {
-    return this.#at >= this.#bytes.length
-  }
-
-  read(depth: number): unknown {
-    const head = this.#view.getUint8(this.#at++)
-    if (head === FLOAT64) {
-      this.#at += 8
-      return this.#view.getFloat64(this.#at - 8)
-    }
-    const count = this.#readCount(head & 31)
-    const type = head >> 5
-    if (type === INTEGER) return count
-    if (type === NEGATIVE) return -1 - count
-    if (type === TEXT) return this.#readText(count)
-    if (type === BYTES) return this.#readBytes(count).slice()
-    if (type === OTHER && count >= 20 && count < 24) return SIMPLE[count - 20]
-    if (depth === DEPTH_MAX || type === OTHER) throw new RangeError()
-    if (type === ARRAY) return this.#readItems(count, depth)
-    return type === OBJECT ? this.#readFields(count, depth) : this.#readTagged(count, depth)
-  }
-
-  #readCount(info: number): number {
-    if (info < 24) return info
-    const at = this.#at
-    if (info === 25) {
-      this.#at += 2
-      return this.#view.getUint16(at)
-    }
-    this.#at += 8
-    const count = this.#view.getUint32(at) * 2 ** 32 + this.#view.getUint32(at + 4)
-    if (info !== 27 || !Number.isSafeInteger(count)) throw new RangeError()
-    return count
-  }
-
-  #readBytes(count: number): Uint8Array {
-    const bytes = this.#bytes.subarray(this.#at, this.#at + count)
-    if (bytes.length < count) throw new RangeError()
-    this.#at += count
-    return bytes
-  }
-
-  #readText(count: number): string {
-    const bytes = this.#readBytes(count)
-    return (count > SHORT_TEXT ? undefined : readAscii(bytes)) ?? decoder.decode(bytes)
-  }
-
-  /** A forged item count cannot exhaust memory, because reading fails at the end of the input. */
-  #readItems(count: number, depth: number): unknown[] {
-    const items: unknown[] = []
-    for (let i = 0; i < count; i++) items.push(this.read(depth + 1))
-    return items
-  }
-
-  #readFields(count: number, depth: number): object {
-    const fields: Record<string, unknown> = {}
-    for (let i = 0; i < count; i++) {
-      const key = this.read(DEPTH_MAX)
-      if (typeof key !== 'string' || key === '__proto__') throw new RangeError()
-      fields[key] = this.read(depth + 1)
-    }
-    return fields
-  }
-
-  #readMap(depth: number): Map<unknown, unknown> {
-    const head = this.#view.getUint8(this.#at++)
-    if (head >> 5 !== OBJECT) throw new RangeError()
-    const items = this.#readItems(this.#readCount(head & 31) * 2, depth)
+function readTagged(from: Reader, tag: number, depth: number): unknown {
+  const head = from.u8()
+  if (tag === MAP && head >> 5 === OBJECT) {
+    const items = readItems(from, readCount(from, head) * 2, depth)
     const map = new Map<unknown, unknown>()
     for (let i = 0; i < items.length; i += 2) map.set(items[i], items[i + 1])
     return map
   }
-
-  #readTagged(tag: number, depth: number): unknown {
-    if (tag === MAP) return this.#readMap(depth)
-    if ((this.#bytes[this.#at] as number) >> 5 === TAG) throw new RangeError()
-    const value = this.read(depth)
-    if (tag === DATE && typeof value === 'number') {
-      const seconds = Math.floor(value)
-      return new Date(seconds * 1_000 + Math.round((value - seconds) * 1_000))
-    }
-    if (tag === SET && Array.isArray(value)) return new Set(value)
-    if (!(value instanceof Uint8Array)) throw new RangeError()
-    if (tag === BIGINT || tag === NEGATIVE_BIGINT) {
-      const hex = Array.from(value, (byte) => byte.toString(16).padStart(2, '0')).join('')
-      return tag === BIGINT ? BigInt(`0x0${hex}`) : ~BigInt(`0x0${hex}`)
-    }
-    const type = BINARY.find(([known]) => known === tag)?.[1]
-    if (type === undefined) throw new RangeError()
-    return type === ArrayBuffer ? value.buffer : new type(value.buffer as ArrayBuffer)
+  if (head >> 5 === TAG) throw new RangeError()
+  const value = readValue(from, depth, head)
+  if (tag === DATE && typeof value === 'number') {
+    const seconds = Math.floor(value)
+    return new Date(seconds * 1_000 + Math.round((value - seconds) * 1_000))
   }
+  if (tag === SET && Array.isArray(value)) return new Set(value)
+  if (!(value instanceof Uint8Array)) throw new RangeError()
+  if (tag === BIGINT || tag === NEGATIVE_BIGINT) {
+    const magnitude = BigInt(`0x0${toHex(value)}`)
+    return tag === BIGINT ? magnitude : ~magnitude
+  }
+  const type = BINARY.find(([known]) => known === tag)?.[1]
+  if (type === undefined) throw new RangeError()
+  return type === ArrayBuffer ? value.buffer : new type(value.buffer as ArrayBuffer)
+}
+
+function readText(from: Reader, count: number): string {
+  const bytes = from.bytes(count)
+  return (count > SHORT_TEXT ? undefined : readAscii(bytes)) ?? decoder.decode(bytes)
 }
 
 function readAscii(bytes: Uint8Array): string | undefined {

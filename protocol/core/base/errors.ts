@@ -3,7 +3,7 @@
 // Two kinds of failure do not use it: misuse of the API throws TypeError or RangeError, and an invalid message from a peer is dropped
 // and counted (drops.ts).
 
-/** The default advice for each error code. */
+/** The default advice for each error code. The codes of identities have theirs in identity-errors.ts. */
 export const HINTS = {
   aborted: 'Call again if you still need the result.',
   closed: 'Connect, join or open it again.',
@@ -27,24 +27,26 @@ export const HINTS = {
   'storage-failed': 'Check that the disk has space and that storage is permitted. `cause` has the details.',
   'too-few-peers': 'Set `hop: true` on computers that stay online.',
   unverified: 'A peer sent data that failed verification. Ask another peer.',
-  'identity-unknown': 'See `identities.list()` for the names on this device.',
-  'identity-taken': 'Choose another name, or forget the old identity first.',
-  'identity-locked': 'Pass the passphrase: `identity: { name, passphrase }`.',
-  'identity-damaged': 'Restore a backup with `identities.import`.',
-  'secret-failed': 'Check `identity.secret`.',
   'identity-conflict': 'Pass `identity: { name, secret }`.',
   'identity-replaced': 'Connect again, which calls `secret()` again.',
-  'device-removed': 'Call `signOut()`, and connect again.',
-  'too-many-devices': 'Remove a device, or connect with `replace: { device: true }`.',
-  'user-unknown': 'The user must connect with an `identity` once.',
-  'wrong-passphrase': 'Ask the user for the passphrase again.',
-  'backup-damaged': 'Copy the whole backup, and import it with the same version of the package.',
 } as const
 
 /** Codes that only documents report. Each such error brings its own hint, so that other pages do not download the text. */
 type DocumentCode = 'removed' | 'read-only' | 'damaged' | 'checkpoint-mismatch' | 'internal'
 
-export type ErrorCode = keyof typeof HINTS | DocumentCode | 'signed-out' | 'unsent-work'
+export type IdentityCode =
+  | 'identity-unknown'
+  | 'identity-taken'
+  | 'identity-locked'
+  | 'identity-damaged'
+  | 'secret-failed'
+  | 'device-removed'
+  | 'too-many-devices'
+  | 'user-unknown'
+  | 'wrong-passphrase'
+  | 'backup-damaged'
+
+export type ErrorCode = keyof typeof HINTS | IdentityCode | DocumentCode | 'signed-out' | 'unsent-work'
 
 /**
  * A failure that the application may want to handle. Branch on `code`, because the wording of the message can change.

@@ -1,12 +1,5 @@
 // The interfaces of all cryptographic primitives that the protocol uses. webcrypto.ts and noble.ts implement them.
 
-/** Compares in constant time, as far as JavaScript allows. */
-export function equalMacs(a: Uint8Array, b: Uint8Array): boolean {
-  let difference = a.length ^ b.length
-  for (let i = 0; i < a.length; i++) difference |= (a[i] ?? 0) ^ (b[i] ?? 0)
-  return difference === 0
-}
-
 export const ALGORITHMS = ['hash', 'aead', 'kem', 'signature'] as const
 export type Algorithm = (typeof ALGORITHMS)[number]
 

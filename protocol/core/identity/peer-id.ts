@@ -1,7 +1,7 @@
 // A peer id is the SHA-256 hash of the peer's public signing key. It takes 32 bytes on the wire. As text, it is the multibase base32
 // form of that multihash, which is how IPFS tools print it.
 
-import type { Codec } from '../base/codec.ts'
+import type { Codec } from '../base/basic-codecs.ts'
 
 declare const peerIdBrand: unique symbol
 /** A peer id in its text form. */

@@ -5,10 +5,10 @@
 import { backoffMs } from '../base/backoff.ts'
 import type { PathName } from '../base/traffic.ts'
 import { RELAY_CENTS } from '../webrtc/paths/limits.ts'
-import { PATHS, PathChoice, type PathPrices } from '../webrtc/paths/path-choice.ts'
+import { PATHS, PathChoice, type PathPrices, silentAfterMs } from '../webrtc/paths/path-choice.ts'
 import type { Frame } from '../wire/frames.ts'
 import { FRAGMENT_BYTES_MAX, PATH_SILENCE_MIN_MS, PATH_SILENCE_MS } from './limits.ts'
-import { silentAfterMs, smoothed } from './round-trip.ts'
+import { smoothed } from './round-trip.ts'
 
 /** A direct path is pinged if nothing has arrived on it for this long. */
 export const PATH_PING_MS = 2_000

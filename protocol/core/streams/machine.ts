@@ -14,7 +14,7 @@
 // 6. A stream's sending side is `acknowledged` only if the peer has accepted the stream, has received all its bytes, and had not stopped
 //    reading. The link's own acknowledgement proves none of that.
 
-import { unlessMalformed } from '../base/codec.ts'
+import { unlessMalformed } from '../base/basic-codecs.ts'
 import type { DropReason } from '../base/drops.ts'
 import type { Machine } from '../base/machine-interface.ts'
 import { KIB, MIB } from '../base/units.ts'

@@ -1,7 +1,7 @@
 // Encodes and decodes the frames of the core. frame-registry.ts assigns their type numbers, and WIRE.md has an example of each.
 
+import * as t from '../base/basic-codecs.ts'
 import { nameOf, WireError } from '../base/bytes.ts'
-import * as t from '../base/codec.ts'
 import { NO_BYTES } from '../base/units.ts'
 import { PEER_ID_BYTES } from '../identity/peer-id.ts'
 import {

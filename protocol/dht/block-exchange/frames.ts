@@ -6,8 +6,8 @@
 //
 // Anything else is a protocol error and ends the exchange with this peer.
 
+import { badValue } from '../../core/base/basic-codecs.ts'
 import { Reader, WireError, Writer } from '../../core/base/bytes.ts'
-import { badValue } from '../../core/base/codec.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
 import { FrameSplitter } from '../../core/base/frame-splitter.ts'
 import { MIB } from '../../core/base/units.ts'

@@ -7,7 +7,8 @@
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
-import { equalMacs, type Suite } from '../../core/crypto/suite.ts'
+import { equalMacs } from '../../core/crypto/equal-macs.ts'
+import type { Suite } from '../../core/crypto/suite.ts'
 import { MAIL_CLOCK_SKEW_MS } from '../limits.ts'
 import { type Dropped, dropped, type MailDrop } from './drops.ts'
 import {

@@ -3,8 +3,8 @@
 import { afterEach, expect, it, vi } from 'vitest'
 import { SUM_EVERY_MS } from '../../../protocol/admin/protection/limits.ts'
 import { PROOF_OF_WORK_BITS_MAX, PROOF_OF_WORK_BYTES } from '../../../protocol/core/admission/limits.ts'
-import { audienceOf } from '../../../protocol/core/admission/pass.ts'
 import {
+  audienceOf,
   encodePassRequest,
   makeClientChallenge,
   socketOfRoom,

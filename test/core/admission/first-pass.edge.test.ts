@@ -4,8 +4,8 @@ import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
 import { type Challenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_BYTES, PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
-import { audienceOf } from '../../../protocol/core/admission/pass.ts'
 import {
+  audienceOf,
   encodePassRequest,
   makeClientChallenge,
   socketOfRoom,

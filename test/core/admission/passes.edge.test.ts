@@ -5,9 +5,13 @@ import { describe, expect, it } from 'vitest'
 import { makeChallenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
 import { edgeKeys, parseSecret } from '../../../protocol/core/admission/keys.ts'
 import { PROOF_OF_WORK_PUZZLES, SCOPE } from '../../../protocol/core/admission/limits.ts'
-import { audienceOf, checkPass } from '../../../protocol/core/admission/pass.ts'
+import { checkPass } from '../../../protocol/core/admission/pass.ts'
 import { CHALLENGE_TRIES_MAX, PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
-import { encodePassRequest, makeClientChallenge } from '../../../protocol/core/admission/pass-request.ts'
+import {
+  audienceOf,
+  encodePassRequest,
+  makeClientChallenge,
+} from '../../../protocol/core/admission/pass-request.ts'
 import { isValidProofOfWork } from '../../../protocol/core/admission/proof-of-work.ts'
 import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'

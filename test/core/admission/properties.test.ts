@@ -8,8 +8,9 @@ import {
   readChallenge,
 } from '../../../protocol/core/admission/challenge.ts'
 import { CHALLENGE_BYTES, PROOF_OF_WORK_PUZZLES, SCOPE } from '../../../protocol/core/admission/limits.ts'
-import { audienceOf, checkPass, PASS_LENGTH } from '../../../protocol/core/admission/pass.ts'
+import { checkPass, PASS_LENGTH } from '../../../protocol/core/admission/pass.ts'
 import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
+import { audienceOf } from '../../../protocol/core/admission/pass-request.ts'
 import { isValidProofOfWork, leadingZeros } from '../../../protocol/core/admission/proof-of-work.ts'
 import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import { random } from '../crypto/suites.ts'

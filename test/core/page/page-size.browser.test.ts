@@ -28,7 +28,7 @@ afterAll(async () => {
 
 it('a page loads at most 54.2 kB in 4 files before its first message arrives', async () => {
   for (const { files, gzippedBytes } of await chat.firstMessage(browser, edge.url)) {
-    expect(files).toBeLessThanOrEqual(FILES_MAX)
+    expect(files.length, files.join(', ')).toBeLessThanOrEqual(FILES_MAX)
     expect(gzippedBytes).toBeLessThanOrEqual(GZIPPED_BYTES_MAX)
   }
 })

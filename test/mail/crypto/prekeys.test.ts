@@ -226,6 +226,7 @@ describe('a malicious edge', () => {
         'protocol/mail/limits.ts',
         'protocol/core/base/units.ts',
         'protocol/core/base/codec.ts',
+        'protocol/core/base/basic-codecs.ts',
         'protocol/core/base/encoding.ts',
         'protocol/mail/crypto/drops.ts',
         'protocol/core/base/bytes.ts',

@@ -5,12 +5,13 @@ import {
   type AccessNeed,
   accessProblem,
   denialOf,
+  documentOf,
   type Right,
   TOKEN_LENGTH_MAX,
 } from '../../../protocol/core/access/access.ts'
 import { type Lease, leaseLifetimeMs, leaseOf } from '../../../protocol/core/access/lease.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
-import { documentOf, isReservedName } from '../../../protocol/core/base/names.ts'
+import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
 import type { EdgeContext, LeaseStub, Route } from '../feature.ts'

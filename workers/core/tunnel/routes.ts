@@ -4,7 +4,7 @@
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { equalMacs } from '../../../protocol/core/crypto/suite.ts'
+import { equalMacs } from '../../../protocol/core/crypto/equal-macs.ts'
 import { TUNNEL_POST_LENGTH_MAX } from '../../../protocol/core/edge/tunnel/events.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
 import { keyedHash } from '../middleware/client-address.ts'

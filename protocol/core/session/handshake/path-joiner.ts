@@ -3,7 +3,8 @@
 // paths never share a key.
 
 import { concat, equalBytes, Reader } from '../../base/bytes.ts'
-import { equalMacs, type Suite } from '../../crypto/suite.ts'
+import { equalMacs } from '../../crypto/equal-macs.ts'
+import type { Suite } from '../../crypto/suite.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
 import { expand, PATH_ACCEPT, PATH_JOIN, takeSecret, wipe } from './key-schedule.ts'
 import { COVERED, HEAD, head, isMessage, LINK_ID_BYTES, RANDOM_BYTES } from './layout.ts'

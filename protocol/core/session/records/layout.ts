@@ -1,7 +1,7 @@
 // The layout of a record: `type 1 ‖ epoch 1 ‖ sequence 6 ‖ ciphertext ‖ tag 16`. The eight header bytes are
 // authenticated but not encrypted.
 
-import * as t from '../../base/codec.ts'
+import * as t from '../../base/basic-codecs.ts'
 import { SIZES } from '../../crypto/suite.ts'
 import { PAYLOAD_AT } from '../../wire/frame-registry.ts'
 

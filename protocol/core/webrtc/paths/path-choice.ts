@@ -4,7 +4,7 @@
 
 import type { PathName } from '../../base/traffic.ts'
 import { KIB, NEVER } from '../../base/units.ts'
-import { silentAfterMs } from '../../link/round-trip.ts'
+import { PATH_SILENCE_MIN_MS, PATH_SILENCE_MS, PATH_SILENCE_USUAL_MAX_MS } from '../../link/limits.ts'
 
 /** One percent of packet loss counts as this much additional round-trip time. */
 const LOSS_PERCENT_MS = 20
@@ -229,4 +229,10 @@ export class PathChoice {
 
 function otherThan(path: PathName): PathName {
   return path === 'relay' ? 'webrtc' : 'relay'
+}
+
+/** Returns how long an answer may be outstanding before the path counts as silent. */
+export function silentAfterMs(roundTripMs: number, jitterMs: number): number {
+  const usualMs = Math.min(PATH_SILENCE_USUAL_MAX_MS, 4 * roundTripMs + 4 * jitterMs)
+  return Math.min(PATH_SILENCE_MS, Math.max(PATH_SILENCE_MIN_MS, usualMs, 2 * roundTripMs + 4 * jitterMs))
 }

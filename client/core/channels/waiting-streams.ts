@@ -1,0 +1,56 @@
+// Holds incoming streams and file offers until their channel has a listener. Loaded with the rest of the code for streams.
+
+import type { ChannelEvents, Contact } from '../api.ts'
+import type { Listeners } from '../base/listeners.ts'
+import type { Channels } from './channels.ts'
+import type { IncomingStream } from './transfers.ts'
+
+/** How many streams and files may wait for a channel's first listener. Further ones are refused. */
+const WAITING_STREAMS_MAX = 16
+
+/** Passes a stream whose sender is allowed to open it to the channel that it names. */
+export function passToChannel<From extends Contact>(
+  channels: Channels<From>,
+  incoming: IncomingStream,
+  from: From,
+): void {
+  if (incoming.resume) return incoming.resume()
+  const channel = channels.admit(incoming.channel, from)
+  if (channel === undefined) return incoming.stream.refuse('too-many-waiting')
+  channel.streams ??= new WaitingStreams(channel.listeners)
+  ;(channel.streams as WaitingStreams<From>).receive(incoming, from)
+}
+
+class WaitingStreams<From> {
+  readonly #listeners: Listeners<ChannelEvents<unknown, unknown, From>>
+  readonly #streams: { readonly incoming: IncomingStream; readonly from: From }[] = []
+
+  constructor(listeners: Listeners<ChannelEvents<unknown, unknown, From>>) {
+    this.#listeners = listeners
+  }
+
+  /** Accepts a stream or a file offer, and holds it until the channel has a listener. Flow control limits the data that it can buffer. */
+  receive(incoming: IncomingStream, from: From): void {
+    this.deliver()
+    if (
+      !this.#listeners.has(incoming.file ? 'file' : 'stream') &&
+      this.#streams.length >= WAITING_STREAMS_MAX
+    )
+      return incoming.stream.refuse('too-many-waiting')
+    incoming.stream.accept()
+    this.#streams.push({ incoming, from })
+    this.deliver()
+  }
+
+  /** Delivers waiting streams and file offers, and discards those that their senders have cancelled in the meantime. */
+  deliver(): void {
+    for (const waiting of this.#streams.splice(0)) {
+      const { incoming, from } = waiting
+      const { stream, file } = incoming
+      if (stream.hasFailed) stream.reset()
+      else if (!this.#listeners.has(file ? 'file' : 'stream')) this.#streams.push(waiting)
+      else if (file) this.#listeners.emit('file', file, { from })
+      else this.#listeners.emit('stream', stream, { from })
+    }
+  }
+}
