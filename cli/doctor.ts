@@ -136,7 +136,7 @@ export async function meet(
   access: string,
   { network = 'default', room: name = crypto.randomUUID() }: Venue,
 ) {
-  const options = { network, relayOnly: true, timeoutMs: TIMEOUT_MS, ...tokenFor(base, network) }
+  const options = { network, relayOnly: true, joinTimeoutMs: TIMEOUT_MS, ...tokenFor(base, network) }
   try {
     await using alice = await connect(base.href, options)
     await using bob = await connect(base.href, options)

@@ -23,7 +23,7 @@ import {
 import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } from './api.ts'
 import { checkMembers } from './members.ts'
 import { OpenAgreement, type Scope } from './open-agreement.ts'
-import { isPeerList, proposalOf, timeoutError } from './proposals.ts'
+import { isPeerList, proposalOf } from './proposals.ts'
 
 export type {
   Agreement,
@@ -78,12 +78,11 @@ export async function openAgreement<Value = unknown>(
       agreementsOf(host).add(agreement)
       resource.closed.addEventListener('abort', () => agreementsOf(host).delete(agreement))
       resource.timeoutError = (timeoutMs = DEFAULT_TIMEOUT_MS) => {
-        const cause = agreement.edge.cause as Error | undefined
-        return timeoutError(
-          'opening the agreement',
-          { timeoutMs },
-          cause?.message ?? 'A long history needs a larger `timeoutMs`.',
-        )
+        const cause = agreement.edge.cause as WaypostError | undefined
+        const problem = `opening the agreement took more than ${timeoutMs} ms`
+        return cause
+          ? new WaypostError('timeout', `${problem} (${cause.message})`, { cause, hint: cause.hint })
+          : new WaypostError('timeout', problem, { hint: 'A long history needs a larger `timeoutMs`.' })
       }
       return agreement.start()
     },

@@ -8,7 +8,6 @@ import { openProposalsMax, RULE_VALUE_BYTES_MAX, VALUE_BYTES_MAX } from '../../p
 import type { Certificate, Vertex } from '../../protocol/agreement/types.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
   type CallOptions,
@@ -76,10 +75,6 @@ export function checkProposal(key: string, value: unknown): void {
     throw new WaypostError('too-large', `the value is larger than ${VALUE_BYTES_MAX} bytes`, {
       hint: 'Store it with `dht.put`, and propose its CID.',
     })
-}
-
-export function timeoutError(what: string, { timeoutMs = DEFAULT_TIMEOUT_MS }: CallOptions, hint: string) {
-  return new WaypostError('timeout', `${what} took more than ${timeoutMs} ms`, { hint })
 }
 
 /** Lists the first few peers for an error message. */

@@ -51,9 +51,8 @@ it('refuses to send when there are too few users, instead of taking a less priva
   await until(() => expect(ada.routes.status()).toMatchObject({ hops: 9, users: 9, isReady: false }))
   await expect(ada.tips.send('too early', { to, timeoutMs: 4_000 })).rejects.toMatchObject({
     code: 'too-few-peers',
-    message: expect.stringMatching(
-      /^Private routes need 9 hops and 20 users, but the network has 9 and \d\. Set `hop: true` on computers that stay online\.$/,
-    ),
+    message: expect.stringMatching(/^Private routes need 9 hops and 20 users, but the network has 9 and \d$/),
+    hint: 'Set `hop: true` on computers that stay online.',
   })
   expect(bob.received).toEqual([])
   expect(
@@ -124,7 +123,7 @@ describe('private routes with enough peers', { concurrent: true, timeout: 400_00
     await expect(ada.tips.send('hi', { to: expired })).rejects.toThrow(/has expired/)
     expect(await codeOf(ada.tips.send('hi', { to, signal: AbortSignal.abort() }))).toBe('aborted')
     await expect(openPrivateRoutes(ada.waypost, { timeoutMs: 200 })).rejects.toThrow(
-      /already has private routes open/,
+      /already open with another `shareAddress`/,
     )
     await expect(openPrivateRoutes(ada.waypost, { hop: 'exit' as 'entry' })).rejects.toThrow(
       /hop cannot be 'exit'/,

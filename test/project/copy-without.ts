@@ -39,6 +39,7 @@ export function copyWithout(features: readonly string[], layers: readonly string
   for (const feature of features.flatMap((each) => withDependents(each)))
     for (const layer of [...layers, 'protocol']) {
       rmSync(join(copy, layer, feature), { recursive: true, force: true })
+      rmSync(join(copy, layer, `${feature}.ts`), { force: true }) // The feature's own entry point, if it has one.
       removeExports(join(copy, layer), feature)
     }
   removeEntryPoints(copy)

@@ -15,6 +15,8 @@ export const BASES: Readonly<Record<string, readonly string[]>> = {
   node: ['connections', 'dht', 'documents', 'private', 'topics'],
   'peer-exchange': ['dht'],
   private: ['mail'],
+  /** `waypost/react` has hooks for these features, and imports each one when it is first used. */
+  react: ['agreement', 'documents', 'topics', 'users'],
   topics: ['connections'],
 }
 

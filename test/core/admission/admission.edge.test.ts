@@ -140,7 +140,13 @@ describe('rotation of PASS_SECRET', () => {
     ['PASS_SECRET', 'short'],
     ['PASS_SECRET_PREVIOUS', 'short'],
   ])('refuses all joins as misconfigured when %s is "%s"', async (name, value) => {
-    await deployedWith({ [name]: value }, async () => expectRefused(await offerOf(joinOf()), 'misconfigured'))
+    await deployedWith({ [name]: value }, async () => {
+      const reason = expect.stringMatching(`^misconfigured ${name} `)
+      expect(await refusedFor(await enters(joinOf(), await offerOf(joinOf())))).toEqual({
+        code: 'misconfigured',
+        closed: { code: CLOSE_CODE_BASE + REFUSAL.misconfigured, reason, wasClean: true },
+      })
+    })
   })
 })
 

@@ -23,9 +23,9 @@ import { deployedWith } from './rooms.edge.ts'
 const hello = await offerOf(joinOf())
 /** A very low rate limit, which the tests exceed even on a slow machine. */
 const FEW_TOKENS = { ROOM_TOKENS_PER_SECOND: 1 }
-const fatal = (code: RefusalCode) => ({
+const fatal = (code: RefusalCode, reason: string = code) => ({
   code,
-  closed: { code: CLOSE_CODE_BASE + REFUSAL[code], reason: code, wasClean: true },
+  closed: { code: CLOSE_CODE_BASE + REFUSAL[code], reason, wasClean: true },
 })
 
 async function pair(room: string): Promise<[RoomSocket, RoomSocket]> {
@@ -109,7 +109,12 @@ describe('refused upgrades', () => {
 
   it('an upgrade is refused if the room settings are invalid', async () => {
     await deployedWith({ ROOM_PEERS_MAX: 'many' }, async () => {
-      expect(await refusedFor(await RoomSocket.join('nonsense'))).toEqual(fatal('misconfigured'))
+      expect(await refusedFor(await RoomSocket.join('nonsense'))).toEqual(
+        fatal(
+          'misconfigured',
+          'misconfigured ROOM_PEERS_MAX must be a whole number from 1 to 30000, not many',
+        ),
+      )
     })
   })
 })

@@ -127,6 +127,7 @@ describe('a direct path', () => {
     tags: ['slow'],
   }, async () => {
     const [alice, bob] = await openDirectPair()
+    const before = await alice.events() // The change to the direct path has caused an `update`.
     await goesOffline(alice.page)
     await alice.isIn('reconnecting')
     expect(await alice.sends('still here', { to: bob })).toBe('direct')
@@ -135,6 +136,6 @@ describe('a direct path', () => {
     await alice.sees(bob)
     await alice.sends('back')
     await bob.receives('back')
-    expect(await alice.events()).toEqual([`join ${bob.id}`])
+    expect(await alice.events()).toEqual(before)
   })
 })
