@@ -137,6 +137,8 @@ export class Users {
 
   /** Resolves to the user whose current identity this is, or to undefined if there is none. */
   async userIdOf(peer: string): Promise<string | undefined> {
+    // We know our own user once we have enrolled, and an ephemeral identity has none.
+    if (peer === this.#host.self.id && (this.#user || !this.#host.isPersistent)) return this.userId
     const record = await this.#lookUp(['peer', peer], false)
     const newest = record && (this.#seen.get(record.userId) ?? record)
     return newest?.id === peer ? newest.userId : undefined
