@@ -100,7 +100,9 @@ it("the README's mail example reaches an offline peer, even from a page that was
     await waypost.close()
     return waypost.id
   }, edge.url)
-  const code = example('Write to peers that are offline').replace('to: bob', `to: '${id}'`)
+  const code = example('Write to peers that are offline')
+    .replace('to: bob', `to: '${id}'`)
+    .replace(/^await mail\.send.*/m, "const { via } = $&\nconsole.log('sent by', via)")
   const saw = await run(alice, code)
   await logs(saw, 'sent by mailbox')
   const received = bob.evaluate(async (url) => {

@@ -76,7 +76,8 @@ it("refuses a user's key together with anyone else's token", async () => {
   expect(await codeOf(openUser(edge.url, eveId, 2, { identity, ...REPLACE }))).toBe('identity-conflict')
   const guest = await openUser(edge.url, eveId, 2, { identity, ...withAccess({}) }).catch((error) => error)
   expect(guest.code).toBe('identity-conflict')
-  expect(await usersOf(bob).userIdOf(bob.id)).toBe(bobId)
+  const visitor = await openClient(edge.url, withAccess({}))
+  expect(await usersOf(visitor).userIdOf(bob.id)).toBe(bobId)
   expect(await codeOf(findUser(bob, eveId))).toBe('user-unknown')
 })
 

@@ -71,6 +71,8 @@ const CODES_EVER = {
     22: 'lease-ended',
     23: 'edge-changed',
     24: 'token-expired',
+    25: 'identity-replaced',
+    26: 'device-removed',
     30: 'quota',
   },
   left: { 1: 'closed', 2: 'lost', 3: 'vanished', 4: 'expelled', 5: 'revoked' },
