@@ -77,6 +77,7 @@ async function goTo(device: Device, name: string): Promise<void> {
 
 async function write({ page }: Device, field: string, text: string): Promise<void> {
   await page.getByRole('textbox', { name: field }).fill(text)
+  await page.locator('form:focus-within button:enabled').waitFor()
   await page.keyboard.press('Enter')
 }
 
