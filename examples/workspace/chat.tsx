@@ -15,7 +15,13 @@ export function Chat({
   status: HandleStatus & Partial<DocumentDetails>
   me: string
 }) {
-  const messages = useContent(chat, (doc) => doc.getArray<Message>('messages').toArray())
+  // Messages that were written offline, or before the history arrived, can be anywhere in the array. So we sort them by time.
+  const messages = useContent(chat, (doc) =>
+    doc
+      .getArray<Message>('messages')
+      .toArray()
+      .sort((a, b) => a.sentAt - b.sentAt),
+  )
   const send = (text: string) => {
     const list = chat?.doc.getArray<Message>('messages')
     list?.push([{ id: crypto.randomUUID(), from: me, text, sentAt: Date.now() }])

@@ -2,6 +2,7 @@
 // user in and connects, workspace.tsx lays out the page, and each view has its own file.
 import { StrictMode, useState } from 'react'
 import { createRoot } from 'react-dom/client'
+import { identities } from 'waypost'
 import { useWaypost } from 'waypost/react'
 import { type Login, TEAM } from './team.ts'
 import { Avatar, api, Problem, useAction } from './ui.tsx'
@@ -25,8 +26,14 @@ function App() {
 }
 
 function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void }) {
-  const [waypost, { state, error }] = useWaypost('/edge', {
-    token: () => fetch('/api/token'),
+  // A refused token does not close the client, because it may concern only one room. From our server, 401 means that the login has ended.
+  const [hasLoginEnded, setLoginEnded] = useState(false)
+  const [waypost, { state, error, retry }] = useWaypost('/edge', {
+    token: async () => {
+      const response = await fetch('/api/token')
+      setLoginEnded(response.status === 401)
+      return response
+    },
     identity: { name: login.userId, secret: () => fetch('/api/identity-secret') },
   })
   const [signOut, signingOut] = useAction(async (discardUnsent: boolean) => {
@@ -34,14 +41,28 @@ function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void })
     await api('POST', '/api/logout')
     onSignedOut()
   })
-  if (waypost) return <Workspace waypost={waypost} login={login} signOut={signOut} signingOut={signingOut} />
-  const isOver = state === 'closed' && !signingOut.isPending
+  const isRemoved = error?.code === 'device-removed'
+  const [signInAgain, signingIn] = useAction(async () => {
+    if (!isRemoved) return onSignedOut()
+    // The edge never admits a removed device again. Without its data, this browser counts as a new device.
+    await identities.forget(login.userId)
+    // A device that was away during its removal hears of it only after the user has signed in again.
+    if ((await fetch('/api/token')).ok) retry()
+    else onSignedOut()
+  })
+  if (waypost && !hasLoginEnded)
+    return <Workspace waypost={waypost} login={login} signOut={signOut} signingOut={signingOut} />
+  const isOver = (state === 'closed' || hasLoginEnded) && !signingOut.isPending
   return (
     <main className="welcome card stack">
       <h1>{isOver ? 'You are signed out' : signingOut.isPending ? 'Signing out …' : 'Connecting …'}</h1>
-      {!signingOut.isPending && <Problem error={signingOut.error ?? error} />}
+      {!signingOut.isPending && <Problem error={signingIn.error ?? signingOut.error ?? error} />}
+      {isRemoved && (
+        <p className="muted">Signing in again deletes any changes that this device has not sent.</p>
+      )}
+      {hasLoginEnded && !error && <p className="muted">Your login on this device has ended.</p>}
       {isOver && (
-        <button type="button" className="primary" onClick={onSignedOut}>
+        <button type="button" className="primary" disabled={signingIn.isPending} onClick={signInAgain}>
           Sign in again
         </button>
       )}

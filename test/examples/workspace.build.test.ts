@@ -113,6 +113,10 @@ it('shows the chat history to devices that sign in later, and cursors at the sam
   ;[adaPhone, bobPhone] = [await signIn('Ada', 390), await signIn('Bob', 390)]
   for (const device of devices)
     for (const text of ['Welcome, everyone', 'Glad to be here']) await shows(device, text)
+  expect(await bobPhone.page.locator('.message p').allTextContents()).toEqual([
+    'Welcome, everyone',
+    'Glad to be here',
+  ])
   await adaLaptop.page.getByRole('listitem').filter({ hasText: 'Glad to be here' }).hover()
   const cursor = bobPhone.page
     .getByRole('listitem')
@@ -195,6 +199,16 @@ it("removes Bob's phone, which can then neither connect nor get a token", async 
   await shows(bobPhone, 'You are signed out')
   await button(bobPhone, 'Sign in again').click()
   await looksRight(bobPhone, 'sign-in-phone')
+})
+
+it('admits the removed phone as a new device once Bob signs in on it again', async () => {
+  await button(bobPhone, 'Continue as Bob').click()
+  await shows(bobPhone, 'This device has been removed')
+  await button(bobPhone, 'Sign in again').click()
+  await hasStatus(bobPhone, 'Online')
+  await goTo(bobPhone, 'Ada')
+  await shows(bobPhone, 'Lunch at noon?')
+  await bobPhone.page.close()
 })
 
 it("signs Ada's phone out in all its tabs, and finds her data again at the next sign-in", async () => {
