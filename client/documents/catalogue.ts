@@ -115,7 +115,7 @@ function listOf({ items, unopened }: Contents): ListedDocument[] {
     name: item.name,
     sharedBy: item.sharedBy,
     bytes: item.bytes ?? 0,
-    openedAt: item.openedAtMs === undefined ? undefined : new Date(item.openedAtMs),
+    openedAt: item.openedAtMs === undefined || item.isUnopened ? undefined : new Date(item.openedAtMs),
   }))
 }
 
@@ -131,7 +131,9 @@ export async function syncClosedDocuments(documents: OpenDocuments): Promise<voi
     const unsent = new Set((await storage.list(FOLDERS.pending)).map(([key]) => key.split('/')[1] ?? ''))
     const savesData = (globalThis.navigator as { connection?: { saveData?: boolean } })?.connection?.saveData
     const phases = syncPhases(items, Date.now()).slice(0, savesData ? -1 : undefined)
-    const names = [...new Set([...unsent, ...phases.flat()])].filter((name) => items.has(name))
+    const names = [...new Set([...unsent, ...phases.flat()])].filter(
+      (name) => items.has(name) && !items.get(name)?.isUnopened,
+    )
     while (names.length > 0) {
       const batch = names.splice(0, SYNC_DOCUMENTS_MAX).filter((name) => !documents.isOpen(name))
       const hasChanges = await findChanged(documents, batch)

@@ -145,7 +145,7 @@ async function load(
   const note = () => {
     const bytes = replica.device.rows.reduce((sum, { update }) => sum + update.length, 0)
     if (replica.membership.slot && !['removed', 'refused'].includes(replica.log.problem ?? ''))
-      documents.note(access, { ...item, bytes, isRemoved: false })
+      documents.note(access, { ...item, bytes, isRemoved: false, isUnopened: false })
   }
   return { access, replica, note }
 }

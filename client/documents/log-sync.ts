@@ -103,6 +103,8 @@ export class LogSync {
   isSynced = false
   /** Why the edge or `token()` refused the socket, while the problem is `refused`. */
   refusal: Refusal | undefined
+  /** True if the edge refused this admin's last attempt to rotate the keys, as it does if the token is read-only. */
+  isRotationRefused = false
   readonly rosterTasks = new Set<RosterTask>()
   readonly #options: LogSyncOptions
   readonly #content: LogContent
@@ -387,9 +389,11 @@ export class LogSync {
     const isChange = (result?: RequestResult) => result === 'ok' || result === 'stale'
     const due = (await membership.join()) ?? (await membership.remove(undefined, dateMs()))
     const dueResult = due && (await append(due))
+    this.isRotationRefused = due?.kind === 'remove' && dueResult === 'not-allowed'
     if (isChange(dueResult)) return true
     if (due?.kind === 'join' && dueResult !== 'quota') membership.invitation = undefined
-    for (const task of this.rosterTasks) {
+    // A member could show us a `leave` that the edge never gets, and its removal would then seem to be done.
+    for (const task of membership.isConfirmed ? this.rosterTasks : []) {
       const entry = await task.build().catch(task.reject)
       const result = entry ? await append(entry) : undefined
       // A member that has left loses read access, so it must apply its own entry locally.

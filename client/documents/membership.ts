@@ -87,6 +87,11 @@ export class Membership {
     return this.roster.slots[0]?.role === 'write'
   }
 
+  /** False while the roster has entries that the edge has not confirmed, and may still refuse. */
+  get isConfirmed(): boolean {
+    return this.#confirmed >= this.roster.version
+  }
+
   /** The keys of the current epoch. */
   get keys(): EpochKeys | undefined {
     return this.epochs[this.roster.epoch]
@@ -185,11 +190,22 @@ export class Membership {
     return this.sign('invite', to.done())
   }
 
-  /** Adds an identity by its published keys, or changes its role if it is already a member. */
-  async addMember(identity: PublishedIdentity, role: DocumentRole): Promise<LogEntry | undefined> {
+  /**
+   * Adds an identity by its published keys, or changes its role if it is already a member, under whichever keys it has moved to. The slots
+   * of the user's previous identities are only ever demoted, because a thief may hold them. Each entry changes one slot.
+   */
+  async addMember(
+    identity: PublishedIdentity,
+    role: DocumentRole,
+    previousIds: readonly Uint8Array[] = [],
+  ): Promise<LogEntry | undefined> {
     const keys = this.#adminKeys()
-    const before = this.roster.find(identity.id)
-    if (before?.role === role) return undefined
+    const own = this.roster.follow(identity.id)
+    const previous = previousIds.flatMap((id) => this.roster.follow(id))
+    const before =
+      own.find((slot) => slot.role !== role) ??
+      previous.find((slot) => ROLES.indexOf(slot.role) > ROLES.indexOf(role))
+    if (before === undefined && own.length > 0) return undefined
     if (before === this.slot) throw new WaypostError('not-allowed', 'an admin cannot change their own role')
     if (before === undefined) this.#checkCapacity()
     // A new member has no access key. The hash is random, because the roster refuses one that another member already has.
@@ -248,7 +264,7 @@ export class Membership {
    */
   async remove(id: Uint8Array | undefined, nowMs: number): Promise<LogEntry | undefined> {
     const { roster } = this
-    const target = id && roster.follow(id)
+    const target = id && roster.follow(id)[0]
     if (id ? target === undefined : !roster.needsNewKeys || this.slot?.role !== 'admin') return undefined
     const old = this.#adminKeys()
     const { active } = roster

@@ -79,6 +79,8 @@ export interface CatalogueNote {
   /** True once a device has learned that the identity is no longer a member. */
   readonly isRemoved?: boolean
   readonly sharedBy?: string
+  /** True for a share that was moved to a new identity, until the user opens it. */
+  readonly isUnopened?: boolean
 }
 
 const byHost = new WeakMap<FeatureHost, OpenDocuments>()

@@ -10,7 +10,7 @@ import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
-import { encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
+import { encodeLogEntry, type LogEntry, needsSendRight } from '../../protocol/documents/entry.ts'
 import { INVITATION_LIFETIME_MS } from '../../protocol/documents/limits.ts'
 import type { Membership } from './membership.ts'
 import type { DocumentPresence } from './presence.ts'
@@ -140,7 +140,7 @@ export class PeerSync {
   }
 
   #mayBring(peer: SyncPeer, entry: LogEntry): boolean {
-    if (entry.kind === 'invite' || entry.kind === 'add') return !((peer.denied() ?? ~0) & DENIED.send)
+    if (needsSendRight(entry)) return !((peer.denied() ?? ~0) & DENIED.send)
     const invitation = this.#options.membership.roster.signerOf(entry)?.invitation
     if (invitation === undefined || this.#roleOf(peer) === 'admin') return true
     return this.#options.dateMs() <= invitation.atSeconds * 1_000 + INVITATION_LIFETIME_MS

@@ -30,14 +30,16 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
   const { items, unopened, sync } = await readCatalogue(documents, STEP_TIMEOUT_MS)
   // A thief may have taken the catalogue itself. We then go on with this device's copy.
   if (!sync?.synced && sync?.problem === undefined) throw notSynced()
+  // Anyone can send the user a share, so shares are moved last, when they can no longer use up the quota that the other documents need.
   const queue = [...items]
     .filter(([, { seed }]) => seed === undefined)
-    .map(([name, { schema }]) => ({ name, schema }))
-  queue.push(...unopened.map(({ document }) => ({ name: document, schema: 0 })))
+    .map(([name, { schema, isUnopened = false }]) => ({ name, schema, isUnopened }))
+    .concat(unopened.map(({ document }) => ({ name: document, schema: 0, isUnopened: true })))
+    .sort((a, b) => Number(b.isUnopened) - Number(a.isUnopened))
   const lost = new Set<string>()
   const work = async () => {
     for (let item = queue.pop(); item !== undefined; item = queue.pop())
-      if (!(await move(documents, idOf(item.name), item.schema, next))) lost.add(item.name)
+      if (!(await move(documents, idOf(item.name), item, next))) lost.add(item.name)
   }
   // After a failure, the other workers finish their current document, so that nothing moves once the call has rejected.
   const workers = Array.from({ length: PARALLEL_DOCUMENTS }, () => work().finally(() => queue.splice(0)))
@@ -46,7 +48,10 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
   // Shares are addressed to the old identity, so they become items of the catalogue.
   for (const { document, atMs, ...origin } of unopened)
     if (!lost.has(document))
-      documents.note({ id: idOf(document) }, { ...origin, schema: 0, bytes: 0, openedAtMs: atMs })
+      documents.note(
+        { id: idOf(document) },
+        { ...origin, schema: 0, bytes: 0, openedAtMs: atMs, isUnopened: true },
+      )
   const finish = async (successor: Waypost) => {
     const inheriting = OpenDocuments.of(hostOf(successor, 'documents'))
     await readCatalogue(inheriting, STEP_TIMEOUT_MS)
@@ -56,11 +61,14 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
   return { lost: [...lost].map((name) => formatUrl({ id: idOf(name) })), finish }
 }
 
-/** Resolves to false if the document refuses the move. Rejects if the edge is the obstacle. */
+/**
+ * Resolves to false if the document refuses the move. Rejects if the edge is the obstacle, except for an unopened share, with which a
+ * stranger could otherwise block the replacement. We do not rotate a share's keys either, because that would download its content.
+ */
 async function move(
   documents: OpenDocuments,
   id: Uint8Array,
-  schema: number,
+  { schema, isUnopened }: { schema: number; isUnopened: boolean },
   next: OpenIdentity,
 ): Promise<boolean> {
   const { host } = documents
@@ -72,7 +80,8 @@ async function move(
   const { promise, resolve, reject } = Promise.withResolvers<boolean>()
   replica.onChange = () => {
     const hasMoved = membership.slot !== undefined && !former.some((keys) => roster.find(keys.id))
-    if (hasMoved && !(membership.slot?.role === 'admin' && roster.needsNewKeys)) resolve(true)
+    const rotates = membership.slot?.role === 'admin' && !isUnopened && !log.isRotationRefused
+    if (hasMoved && !(rotates && roster.needsNewKeys)) resolve(true)
     else if (log.problem === 'quota') reject(new WaypostError('quota', 'a quota of the edge is used up'))
     else if (['removed', 'refused', 'unverified', 'too-large', 'internal'].includes(log.problem ?? ''))
       resolve(false)
@@ -80,10 +89,13 @@ async function move(
   try {
     log.connect()
     return await within(
-      'moving a document',
+      `moving the document ${formatUrl({ id })}`,
       { closed: host.signal, timeoutMs: STEP_TIMEOUT_MS },
       () => promise,
     )
+  } catch (error) {
+    if (isUnopened && !host.signal.aborted) return false
+    throw error
   } finally {
     if (log.problem === 'removed') documents.note({ id }, { isRemoved: true })
     await replica.close()

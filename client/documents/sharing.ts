@@ -21,8 +21,8 @@ export function sharingOf(documents: OpenDocuments, document: string, ownName?: 
     async share(user, addMember) {
       const keys = await fetchKeys(host, edge, user)
       const name = ownName ?? (await readCatalogue(documents, NAME_WAIT_MS)).items.get(document)?.name
-      await addMember({ ...keys, id: parsePeerId(user.id) })
-      if (user.id !== host.self.id) await putShare(documents, document, name ?? '', keys)
+      const isMember = await addMember({ ...keys, id: parsePeerId(user.id) })
+      if (isMember && user.id !== host.self.id) await putShare(documents, document, name ?? '', keys)
     },
   }
 }

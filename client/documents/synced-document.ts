@@ -34,8 +34,8 @@ const CLOSE_FLUSH_MS = 1_000
 export interface Sharing {
   userIdOf(id: PeerId): Promise<string | undefined>
   find(userId: string): Promise<UserRecord>
-  /** Calls `addMember` with the user's published keys, and then puts the document into the user's list. */
-  share(user: UserRecord, addMember: (identity: PublishedIdentity) => Promise<void>): Promise<void>
+  /** Calls `addMember` with the user's published keys, and then puts the document into the user's list if it resolves to true. */
+  share(user: UserRecord, addMember: (identity: PublishedIdentity) => Promise<boolean>): Promise<void>
   withdraw(id: PeerId): Promise<void>
 }
 
@@ -221,15 +221,21 @@ export class SyncedDocument {
   async #add(who: Person, role: Role, limits: CallOptions): Promise<void> {
     checkChoice('add: role', role, ROLES)
     const { membership } = this.#replica
-    const add = (identity: PublishedIdentity) =>
-      this.#change('add', () => membership.addMember(identity, role), limits)
+    const add = async (identity: PublishedIdentity, previousIds: readonly string[]) => {
+      await this.#change(
+        'add',
+        () => membership.addMember(identity, role, previousIds.map(parsePeerId)),
+        limits,
+      )
+      return membership.roster.find(identity.id) !== undefined // A member that has moved to another key needs no share.
+    }
     const user = await this.#find('add', who)
     if (user !== undefined && (typeof who !== 'string' || user.id === who)) {
       this.#userIds.set(user.id, user.userId)
-      return (await this.#sharing?.())?.share(user, add)
+      return (await this.#sharing?.())?.share(user, (identity) => add(identity, user.previousIds))
     }
-    const member = membership.roster.find(parsePeerId(who as string))
-    if (member !== undefined) return add(member)
+    const [member] = membership.roster.follow(parsePeerId(who as string))
+    if (member !== undefined) return void (await add(member, [who as string]))
     throw new WaypostError('user-unknown', 'add: this peer is neither a member nor a logged-in user', {
       hint: 'Send it a URL from `members.invite()`.',
     })
@@ -255,10 +261,13 @@ export class SyncedDocument {
     if (peers.includes(self.id)) return this.#change('remove', () => membership.leave(), limits)
     const ids = seed ? [(await memberKeys(suite, seed)).id] : peers.map(parsePeerId)
     let removed: RosterSlot | undefined
+    // This runs again after every change of the roster, until none of the member's slots is left.
     const build = async () => {
-      const slot = ids.map((id) => membership.roster.find(id)).find(Boolean)
+      const [slot] = ids.flatMap((id) => membership.roster.follow(id))
       removed = slot ?? removed
-      if (removed) return slot && membership.remove(slot.id, wallClockMs())
+      const isUsedInvitation =
+        removed?.invitation && membership.roster.entries[removed.until - 1]?.kind === 'join'
+      if (removed && !isUsedInvitation) return slot && membership.remove(slot.id, wallClockMs())
       throw new WaypostError('not-found', 'remove: there is no such member or unused invitation', {
         hint: 'See `members.list()`.',
       })

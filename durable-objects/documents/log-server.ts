@@ -12,7 +12,14 @@ import { type Amount, NOTHING } from '../../protocol/core/edge/budget/machine.ts
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
-import { blobOf, encodeLogEntry, isEdit, type LogEntry, positionOf } from '../../protocol/documents/entry.ts'
+import {
+  blobOf,
+  encodeLogEntry,
+  isEdit,
+  type LogEntry,
+  needsSendRight,
+  positionOf,
+} from '../../protocol/documents/entry.ts'
 import {
   DENIALS,
   type Denial,
@@ -274,6 +281,7 @@ export class LogServer {
     // since expired.
     const isLate = kind === 'join' && member?.role !== 'admin' && this.#hasExpired(log.roster.signerOf(entry))
     if (change === undefined || isLate) return 'not-allowed'
+    if (needsSendRight(entry) && client.denied() & DENIED.send) return 'not-allowed'
     const { bytesMax, nowMs } = this.#options
     // A removal lists the entries that stay valid, so its author must know the checkpoint and the whole log.
     if (kind === 'remove' && unreadSeq > 0 && (unreadSeq <= log.head.seq || !client.record.isCurrent)) {
@@ -282,7 +290,6 @@ export class LogServer {
     }
     // Only `create`, `invite` and `add` entries are refused when the log is full, so a writer cannot block its own removal by filling the log.
     const isOptional = kind === 'create' || kind === 'invite' || kind === 'add'
-    if (isOptional && client.denied() & DENIED.send) return 'not-allowed'
     if ((isOptional ? log.bytes : log.rosterBytes / 2) + sizeOfEntry(entry) > bytesMax) return 'over-quota'
     await client.pay?.(costOf(entry, [], kind === 'create' ? NEW_DOCUMENT_COST : NOTHING))
     log.changeRoster(entry, change, nowMs())

@@ -62,11 +62,14 @@ export class Epoch {
   readonly id: string
   /** Sorted by peer id. */
   readonly members: readonly string[]
-  /** Maps each member to the device that held its vote when the epoch began. */
+  /** The newest decision that the proposer of the member list had seen. */
+  readonly seen: number
+  /** Maps each member to the device that held its vote after the decision `seen`. */
   readonly devices: ReadonlyMap<string, string>
 
-  constructor({ id, key, value, devices }: Pick<Vertex, 'id' | 'key' | 'value' | 'devices'>) {
+  constructor({ id, key, value, devices, seen }: Pick<Vertex, 'id' | 'key' | 'value' | 'devices' | 'seen'>) {
     this.id = id
+    this.seen = seen
     this.members = (value as string[]).slice(key === 'founding' ? 1 : 0)
     this.devices = new Map(this.members.map((peer, at) => [peer, devices?.[at] ?? ORIGINAL_DEVICE]))
   }
@@ -161,7 +164,7 @@ export class Ledger {
    */
   deviceOf(peer: string): string | undefined {
     const moved = this.#entries.get(`device/${peer}`)
-    const isNewer = moved !== undefined && moved.number > (this.#entries.get('members')?.number ?? 0)
+    const isNewer = moved !== undefined && moved.number > this.epoch.seen
     return isNewer && this.epoch.has(peer) ? (moved.value as string) : this.epoch.devices.get(peer)
   }
 
@@ -173,9 +176,14 @@ export class Ledger {
     if ((this.#entries.get(key)?.number ?? 0) > seen) return 'conflict'
     if (!isValid(key, value)) return 'invalid'
     if (isHousekeeping(key) && key.split('/')[1] !== proposer) return 'restricted'
-    // A new list must not move the votes of the members who stay.
+    // A new list must not move the votes of the members who stay. A move that its proposer has not seen overrides the list. If it were a
+    // conflict instead, one member could veto every list by moving its vote.
     for (const [peer, device] of key === 'members' ? new Epoch(vertex).devices : [])
-      if (device !== (this.deviceOf(peer) ?? device)) return 'conflict'
+      if (
+        device !== (this.deviceOf(peer) ?? device) &&
+        (this.#entries.get(`device/${peer}`)?.number ?? 0) <= seen
+      )
+        return 'conflict'
     if (this.isOfNetwork && key === 'members')
       return proposer === this.edge && this.#isSmallChange(value as string[]) ? undefined : 'restricted'
     if (!this.epoch.has(proposer) || this.isBanned(proposer)) return 'not-a-member'
@@ -235,6 +243,8 @@ function isValid(key: string, value: unknown): boolean {
   if (key === 'owner') return value === null || isPeerId(value as string)
   if (key.startsWith('ban/')) return typeof value === 'boolean'
   if (key.startsWith('role/')) return isPeerId(key.slice(5)) && (value === null || typeof value === 'string')
-  if (key.startsWith('device/')) return typeof value === 'string' && /^[\w-]{21}[AQgw]$/.test(value)
+  if (key.startsWith('device/'))
+    return key.split('/').length === 2 && typeof value === 'string' && /^[\w-]{21}[AQgw]$/.test(value)
+  if (key.startsWith('withdrawn/')) return value === null
   return key !== 'founding'
 }

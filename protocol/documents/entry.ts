@@ -112,3 +112,10 @@ export type MemberRecord = t.Infer<typeof MEMBER_RECORD>
 export const encodeMemberRecord = (record: MemberRecord): Uint8Array => t.encode(MEMBER_RECORD, record)
 export const readMemberRecord = MEMBER_RECORD.read
 export const readRole = t.oneOf(...ROLES).read
+
+/**
+ * True for the roster entries that a read-only token may not bring. That includes a `remove` that only rotates the keys, because its author
+ * could lock the others out with useless envelopes.
+ */
+export const needsSendRight = ({ kind }: Pick<EntryFields, 'kind'>): boolean =>
+  ['create', 'invite', 'add', 'remove'].includes(kind)

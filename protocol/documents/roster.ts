@@ -129,11 +129,16 @@ export class DocumentRoster {
     return slot && this.slots.find(({ replaces }) => replaces?.slot === slot.number)
   }
 
-  /** Like `find`, but follows a member who has replaced its key, so that it cannot evade its removal that way. */
-  follow(id: Uint8Array): RosterSlot | undefined {
-    const last = this.slots.findLast((slot) => equalBytes(slot.id, id))
-    const next = this.successorOf(last)
-    return next ? this.follow(next.id) : this.find(id)
+  /**
+   * Returns the active slots of this id and of every key that has replaced it, directly or through other keys. There can be several, because
+   * an id may be added again after it has moved. Removals and demotions use this, so that a member cannot evade them by replacing its key.
+   */
+  follow(id: Uint8Array): RosterSlot[] {
+    const ids = new Set([toBase64url(id)])
+    const isFollowed = (slot?: RosterSlot) => slot !== undefined && ids.has(toBase64url(slot.id))
+    for (const slot of this.slots)
+      if (isFollowed(this.slots[slot.replaces?.slot ?? -1])) ids.add(toBase64url(slot.id))
+    return this.active.filter(isFollowed)
   }
 
   /** Returns the signer's slot, or undefined if the slot was not active at the entry's version. */

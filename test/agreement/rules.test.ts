@@ -358,3 +358,23 @@ it.each([4, 70])(
     expect(world.peers.filter(({ machine }) => machine?.ledger.open.size)).toEqual([])
   },
 )
+
+it('does not let a member veto a pending list of members by moving its vote', () => {
+  const ledger = newLedger()
+  const [phone, tablet] = [`${'p'.repeat(21)}A`, `${'t'.repeat(21)}A`]
+  const list = { ...vertexOf(ada, 'members', [ada, bob]), devices: [ORIGINAL_DEVICE, ORIGINAL_DEVICE] }
+  ledger.add(list)
+  expect(ledger.append(vertexOf(bob, `device/${bob}`, phone))).toEqual([])
+  ledger.append(list)
+  expect([ada, bob].map((peer) => ledger.deviceOf(peer))).toEqual([ORIGINAL_DEVICE, phone])
+  // A member that is removed and listed again starts with the device in the list.
+  ledger.append(vertexOf(ada, 'members', [ada], 2))
+  ledger.append({ ...vertexOf(ada, 'members', [ada, bob], 3), devices: [ORIGINAL_DEVICE, tablet] })
+  expect(ledger.deviceOf(bob)).toBe(tablet)
+})
+
+it('does not let a member use housekeeping to get other keys or values decided without approval', () => {
+  const ledger = newLedger()
+  expect(ledger.objection(vertexOf(bob, `device/${bob}/winner`, ORIGINAL_DEVICE))).toBe('invalid')
+  expect(ledger.objection(vertexOf(bob, `withdrawn/${bob}/1`, 'text'))).toBe('invalid')
+})

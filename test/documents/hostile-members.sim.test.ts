@@ -5,12 +5,15 @@ import { expect, it } from 'vitest'
 import * as Y from 'yjs'
 import type { SyncPeer } from '../../client/documents/peer-sync.ts'
 import type { Replica } from '../../client/documents/replica.ts'
+import type { LogClient } from '../../durable-objects/documents/log-server.ts'
+import { concat } from '../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { DAY_MS, MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
-import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
-import { encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
-import { documentFrame } from '../../protocol/documents/frames.ts'
+import { memberKeys, memberRecord } from '../../protocol/documents/crypto/keys.ts'
+import { encodeLogEntry, encodeMemberRecord, type LogEntry } from '../../protocol/documents/entry.ts'
+import { documentFrame, parseDocumentFrame } from '../../protocol/documents/frames.ts'
+import { KEY_ENVELOPE_BYTES } from '../../protocol/documents/roster.ts'
 import type { SimulatedDevice } from './simulation/device.ts'
 import { SimulatedDocument } from './simulation/document.ts'
 
@@ -171,4 +174,38 @@ it('an hour of small live edits makes another writer append only a few entries, 
   await document.settle([ada])
   expect(edge.server.log.head.seq).toBeLessThan(150)
   expect(replicaOf(await document.admit('bob', 'read')).doc.getArray('junk').length).toBe(720)
+})
+
+it('a peer without the `send` right cannot remove others', async () => {
+  const { document, edge, ada, eve } = await create('admin')
+  const bob = await document.admit('bob', 'write')
+  await document.settle([ada, eve])
+  sendByLink(eve, bob, await replicaOf(eve).membership.remove(ada.access.self.id, 0), DENIED.send)
+  await document.pass(5_000)
+  expect([replicaOf(bob).membership.roster.epoch, edge.server.log.roster.members.length]).toEqual([0, 3])
+})
+
+it('a member cannot fake the success of its removal with a `leave` that the edge never gets', async () => {
+  const { document, edge, ada, eve } = await create('write')
+  const [admin, { membership, log }] = [replicaOf(ada), replicaOf(eve)]
+  const { suite, random } = document
+  const spare = await memberKeys(suite, random.bytes(32))
+  const record = await memberRecord(suite, spare)
+  const proof = await membership.signatures.signJoin(spare.key, record, 'replace')
+  const body = concat([encodeMemberRecord(record), new Uint8Array(KEY_ENVELOPE_BYTES), proof])
+  const [leave, replace] = [await membership.sign('leave', NO_BYTES), await membership.sign('replace', body)]
+  // The edge's announcement of the replacement is slow to reach the admin.
+  const socket = [...edge.server.clients].find(({ record }) => record.slot === 0) as LogClient
+  const { send } = socket
+  socket.send = (frame) =>
+    parseDocumentFrame(frame)?.kind === 'page'
+      ? void document.world.after(5_000, () => send(frame))
+      : send(frame)
+  log.send(documentFrame('append', 0, encodeLogEntry(replace)))
+  await document.pass(1_000)
+  sendByLink(eve, ada, leave)
+  await document.pass(1_000)
+  document.changeRoster(admin, () => admin.membership.remove(eve.access.self.id, 0))
+  await document.pass(30_000)
+  expect([admin.log.rosterTasks.size, edge.server.log.roster.members.length]).toEqual([0, 1])
 })

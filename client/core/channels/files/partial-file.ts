@@ -1,21 +1,23 @@
 // Collects the bytes of a file for `accept()`. A persistent identity also stores each complete part, so that a reloaded page can continue.
 //
-// Part n is stored under `files/ID/n`, and `files/index/ID` holds the date of the last write, the number of parts that may be stored, and the
-// number that have been.
+// Part n is stored under `files/ID/n`, and `files/index/ID` holds an `IndexEntry`. The id includes the file's size.
 // The storage is only a cache: if it fails, the transfer goes on, and the failure is counted. Tabs need no lock, because the id determines
-// the contents of every part.
+// the contents of every part, and a file's parts are always written and deleted together with its index entry.
 
 import { encodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { wallClockMs } from '../../base/clock.ts'
 import type { Storage } from '../../identity/storage.ts'
 import { tryDecodeCbor } from '../messages.ts'
-import { PART_BYTES } from './offer.ts'
+import { type FileOffer, PART_BYTES } from './offer.ts'
 
 /** Incomplete files may occupy 2 GiB together, so that a sender cannot fill the disk. Older ones are deleted to make room. */
 const STORED_PARTS_MAX = 512
 const KEEP_MS = 7 * 24 * 3_600_000
 const INDEX = 'files/index/'
+
+/** `label` holds the name and type under which the user accepted the file. */
+type IndexEntry = [writtenAtMs: number, storedMax: number, stored: number, label: string]
 
 export interface FileStorage {
   readonly storage: Storage
@@ -26,6 +28,7 @@ export class PartialFile {
   readonly #store: FileStorage | undefined
   readonly #id: string
   readonly #size: number
+  readonly #label: string
   /** How many parts may be stored. The last part never is, because it completes the file. */
   readonly #storedMax: number
   readonly #parts: Blob[] = []
@@ -33,16 +36,18 @@ export class PartialFile {
   #filled = 0
   #writing: Promise<void> | undefined
 
-  constructor(store: FileStorage | undefined, id: string, size: number) {
+  constructor(store: FileStorage | undefined, id: string, { name, type, size }: FileOffer) {
     this.#storedMax = Math.min(STORED_PARTS_MAX, Math.ceil(size / PART_BYTES) - 1)
     this.#store = this.#storedMax > 0 ? store : undefined
     this.#id = id
     this.#size = size
+    this.#label = JSON.stringify([name, type])
   }
 
+  /** Applications take a result above 0 for the user's consent, so parts that were accepted under another name or type do not count. */
   async storedBytes(): Promise<number> {
-    const entry = await this.#store?.storage.get(INDEX + this.#id).catch(this.#store.onFailure)
-    return entry === undefined ? 0 : (tryDecodeCbor(entry)[2] as number) * PART_BYTES
+    const [, , stored = 0, label] = await this.#entry()
+    return label === this.#label ? stored * PART_BYTES : 0
   }
 
   /** Loads the stored parts, and resolves to their size. */
@@ -53,7 +58,6 @@ export class PartialFile {
       if (part === undefined) break
       this.#parts.push(new Blob([part as Uint8Array<ArrayBuffer>]))
     }
-    this.#writing = this.#store && this.#makeRoom(this.#store.storage).catch(this.#store.onFailure)
     return this.#parts.length * PART_BYTES
   }
 
@@ -64,15 +68,13 @@ export class PartialFile {
     this.#filled += fits.length
     if (this.#filled < PART_BYTES) return
     this.#filled = 0
-    const number = this.#parts.push(new Blob([this.#buffer])) - 1
+    const part = this.#buffer
+    this.#buffer = undefined
+    const number = this.#parts.push(new Blob([part])) - 1
     await this.#writing
-    if (number < this.#storedMax) {
-      const changes = new Map([
-        [`files/${this.#id}/${number}`, this.#buffer],
-        [INDEX + this.#id, encodeCbor([wallClockMs(), this.#storedMax, number + 1], 'index')],
-      ])
-      this.#writing = this.#store?.storage.commit(changes).catch(this.#store.onFailure) // `commit` copies the buffer.
-    }
+    if (number < this.#storedMax)
+      this.#writing =
+        this.#store && this.#write(this.#store.storage, number, part).catch(this.#store.onFailure)
     return this.append(bytes.subarray(fits.length))
   }
 
@@ -91,14 +93,33 @@ export class PartialFile {
     return file
   }
 
-  async #makeRoom(storage: Storage): Promise<void> {
-    const others = (await storage.list(INDEX))
-      .map(([key, value]) => [key.slice(INDEX.length), ...tryDecodeCbor(value)] as [string, number, number])
-      .filter(([id]) => id !== this.#id)
-    let total = this.#storedMax
-    for (const [id, atMs, parts] of others.sort((a, b) => b[1] - a[1])) {
+  async #entry(): Promise<Partial<IndexEntry>> {
+    const entry = await this.#store?.storage.get(INDEX + this.#id).catch(this.#store.onFailure)
+    return entry === undefined ? [] : (tryDecodeCbor(entry) as IndexEntry)
+  }
+
+  /** Stores a part, and then enforces the limits. They count stored parts rather than announced sizes, and so cover concurrent downloads. */
+  async #write(storage: Storage, number: number, part: Uint8Array): Promise<void> {
+    const [, , stored = 0] = await this.#entry()
+    if (number > stored) return // The earlier parts have been deleted, so this one would be useless.
+    const entry = encodeCbor(
+      [wallClockMs(), this.#storedMax, Math.max(stored, number + 1), this.#label],
+      'index',
+    )
+    await storage.commit(
+      new Map([
+        [`files/${this.#id}/${number}`, part],
+        [INDEX + this.#id, entry],
+      ]),
+    )
+    const files = (await storage.list(INDEX)).map(
+      ([key, value]) => [key.slice(INDEX.length), ...tryDecodeCbor(value)] as [string, ...IndexEntry],
+    )
+    let total = 0
+    for (const [id, atMs, storedMax, parts] of files.sort((a, b) => b[1] - a[1])) {
       total += parts
-      if (total > STORED_PARTS_MAX || wallClockMs() > atMs + KEEP_MS) await storage.commit(removal(id, parts))
+      if (total > STORED_PARTS_MAX || wallClockMs() > atMs + KEEP_MS)
+        await storage.commit(removal(id, storedMax))
     }
   }
 }

@@ -32,8 +32,8 @@ export class Downloads {
   /** Interprets the offer in the header of a stream. Throws a RangeError if it is malformed. */
   async offered(stream: PeerStream, from: Endpoint, header: unknown): Promise<FilePart> {
     const offer = parseOffer(header)
-    const id = `${from.id}-${offer.hash}`
-    const key = `${id} ${offer.size} ${from.connectionId} ${offer.call}`
+    const id = `${from.id}-${offer.hash}-${offer.size}`
+    const key = `${id} ${from.connectionId} ${offer.call}`
     if (!offer.isResumed) return { file: await this.#incomingFile(stream, offer, id, key) }
     const resume = () => {
       stream.accept()
@@ -52,7 +52,7 @@ export class Downloads {
 
   async #incomingFile(stream: PeerStream, offer: FileOffer, id: string, key: string): Promise<IncomingFile> {
     const { name, type, size, metadata } = offer
-    const partial = new PartialFile(this.#storage, id, size)
+    const partial = new PartialFile(this.#storage, id, offer)
     let isAccepted = false
     const claim = (what: string, options: Transfer, ...more: string[]) => {
       checkOptions(what, options, ['timeoutMs', 'signal', 'onProgress', ...more])

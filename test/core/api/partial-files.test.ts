@@ -1,0 +1,74 @@
+// Tests what a hostile sender can make a receiver store of incomplete files.
+
+import { expect, it } from 'vitest'
+import { PART_BYTES } from '../../../client/core/channels/files/offer.ts'
+import { Downloads } from '../../../client/core/channels/files/receive.ts'
+import type { IncomingFile } from '../../../client/index.ts'
+import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+
+function receiver() {
+  const rows = new Map<string, Uint8Array>()
+  const storage = {
+    get: async (key: string) => rows.get(key),
+    list: async (folder: string) => [...rows].filter(([key]) => key.startsWith(folder)),
+    async commit(changes: Map<string, Uint8Array | undefined>) {
+      for (const [key, value] of changes) value ? rows.set(key, value) : rows.delete(key)
+    },
+  }
+  const downloads = new Downloads({ storage, onFailure: expect.unreachable } as never)
+  let call = 0
+  /** Offers a file of `parts` whole parts and one byte. The sender then sends `sent` bytes, and ends the stream. */
+  const offer = async (parts: number, sent = 0, more = {}) => {
+    const readable = new Blob([new Uint8Array(sent)]).stream()
+    const stream = { readable, writable: new WritableStream(), reset() {} }
+    const header = {
+      name: 'photo.jpg',
+      type: '',
+      size: parts * PART_BYTES + 1,
+      hash: 'a'.repeat(64),
+      call: call++,
+      ...more,
+    }
+    const offered = await downloads.offered(stream as never, { id: 'eve' } as never, header)
+    return (offered as { file: IncomingFile }).file
+  }
+  const receive = async (...args: Parameters<typeof offer>) => {
+    await (await offer(...args)).accept().catch(() => {})
+    await new Promise((resolve) => setImmediate(resolve)) // A failed download does not wait for its last write.
+  }
+  /** Records an incomplete file in the index, without spending the memory for its parts. */
+  const pretend = (id: string, parts: number) =>
+    rows.set(`files/index/${id}`, encodeCbor([Date.now() - 1_000, parts, parts, ''], 'index'))
+  return { rows, offer, receive, pretend }
+}
+
+it('leaves no parts behind when a smaller file with the same hash completes', async () => {
+  const { rows, receive, pretend } = receiver()
+  await receive(8, 3 * PART_BYTES)
+  await receive(1, PART_BYTES + 1)
+  rows.set('files/index/full', encodeCbor([Date.now() + 1_000, 511, 511, ''], 'index'))
+  pretend('old', 1)
+  await receive(1, PART_BYTES + 1, { hash: 'b'.repeat(64) })
+  expect([...rows.keys()]).toEqual(['files/index/full'])
+})
+
+it('reports received bytes only for the size, name and type that the user has accepted', async () => {
+  const { offer, receive } = receiver()
+  await receive(8, PART_BYTES)
+  const offers = [offer(8), offer(25), offer(8, 0, { name: 'other.exe' }), offer(8, 0, { type: 'text/html' })]
+  expect((await Promise.all(offers)).map((file) => file.receivedBytes)).toEqual([PART_BYTES, 0, 0, 0])
+})
+
+it('deletes other files only for bytes that have arrived, and not for an announced size', async () => {
+  const { rows, receive, pretend } = receiver()
+  pretend('other', 1)
+  await receive(1_000, PART_BYTES)
+  expect(rows.has('files/index/other')).toBe(true)
+})
+
+it('applies the limit to concurrent downloads together', async () => {
+  const { rows, receive, pretend } = receiver()
+  pretend('other', 509)
+  await Promise.all(['b', 'c'].map((digit) => receive(2, 2 * PART_BYTES, { hash: digit.repeat(64) })))
+  expect([rows.has('files/index/other'), rows.size]).toEqual([false, 6])
+})

@@ -1,0 +1,144 @@
+// Tests members who try to evade their removal or demotion, and strangers who try to block a user, with a real closed edge.
+// @module-tag slow
+
+import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
+import * as Y from 'yjs'
+import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { syncClosedDocuments } from '../../client/documents/catalogue.ts'
+import {
+  listDocuments,
+  moveDocuments,
+  openDocument,
+  type SharedDocument,
+} from '../../client/documents/index.ts'
+import { LogConnection } from '../../client/documents/log-content.ts'
+import type { DocumentAccess } from '../../client/documents/membership.ts'
+import { OpenDocuments } from '../../client/documents/open-documents.ts'
+import type { Waypost } from '../../client/index.ts'
+import { replaceIdentity } from '../../client/users/api.ts'
+import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
+import { codeOf } from '../support/clients.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { CLOSED } from '../support/tokens.ts'
+import { newUser, openUser, secretOf, type UserOptions } from '../support/users.ts'
+import { accessOf, body, saved, shows, synced } from './helpers.ts'
+
+let edge: LocalEdge
+beforeAll(async () => {
+  edge = await LocalEdge.start({ vars: CLOSED })
+})
+afterAll(() => edge?.stop())
+afterEach(() => void vi.restoreAllMocks())
+
+const open = (userId: string, device = 1, options?: UserOptions) =>
+  openUser(edge.url, userId, device, { relayOnly: true, ...options })
+const roles = ({ members }: SharedDocument) => members.list().map(({ role }) => role)
+const replace = (waypost: Waypost, version = 2) =>
+  replaceIdentity(waypost, {
+    secret: () => secretOf(waypost.userId ?? '', version),
+    documents: moveDocuments,
+  })
+const { append } = LogConnection.prototype
+
+async function setUp(role: 'write' | 'admin', options?: UserOptions) {
+  const who = { userId: newUser('mallory') }
+  const [ada, mallory] = await Promise.all([open(newUser('ada')), open(who.userId, 1, options)])
+  const spec = await openDocument(ada, 'spec')
+  await spec.members.add(who, role)
+  return { ada, mallory, who, spec, access: await accessOf(mallory, spec.url) }
+}
+
+/** Moves a membership to a throwaway key, as a modified client can. */
+async function moveAway(waypost: Waypost, { id, self: former }: DocumentAccess): Promise<DocumentAccess> {
+  const host = hostOf(waypost, 'documents')
+  const access = { id, self: await memberKeys(host.suite, host.suite.random(32)), former: [former] }
+  const replica = await OpenDocuments.of(host).load(access, { doc: new Y.Doc(), schema: 0 })
+  replica.log.connect()
+  await expect.poll(() => replica.membership.slot).toBeDefined()
+  await replica.close()
+  return access
+}
+
+/** Holds the next `remove` entry back until the attacker has made its move. */
+function beforeRemoval(attack: () => Promise<unknown>): void {
+  const spy = vi.spyOn(LogConnection.prototype, 'append')
+  spy.mockImplementation(async function (this: LogConnection, entry, ...rest) {
+    if (entry.kind === 'remove') {
+      spy.mockRestore()
+      await attack()
+    }
+    return append.call(this, entry, ...rest)
+  })
+}
+
+it('removes a member whose replacement of its key overtakes the removal', async () => {
+  const { mallory, who, spec, access } = await setUp('write')
+  beforeRemoval(() => moveAway(mallory, access))
+  await spec.members.remove(who)
+  expect(roles(spec)).toEqual(['admin'])
+})
+
+it('demotes and removes a member through a chain of replacements and role changes', async () => {
+  const { mallory, who, spec, access } = await setUp('write')
+  const moved = await moveAway(mallory, await moveAway(mallory, access))
+  await spec.members.add(who, 'read')
+  expect(roles(spec)).toEqual(['admin', 'read'])
+  await moveAway(mallory, moved)
+  await spec.members.remove(mallory.id)
+  expect(roles(spec)).toEqual(['admin'])
+})
+
+it("demotes and removes a user's previous identity too, but never promotes it", async () => {
+  const { mallory, who, spec, access } = await setUp('write')
+  await moveAway(mallory, access)
+  await open(who.userId, 2, { version: 2, replace: { identity: true } })
+  await spec.members.add(who, 'admin')
+  expect(roles(spec)).toEqual(['admin', 'write', 'admin'])
+  await spec.members.add(who, 'read')
+  expect(roles(spec)).toEqual(['admin', 'read', 'read'])
+  await spec.members.remove(who)
+  expect(roles(spec)).toEqual(['admin'])
+})
+
+it('does not report an invitation as cancelled if a join overtakes the cancellation', async () => {
+  const [ada, mallory] = await Promise.all([open(newUser('ada')), open(newUser('mallory'))])
+  const spec = await openDocument(ada, 'spec')
+  const url = await spec.members.invite('write')
+  beforeRemoval(() => openDocument(mallory, url))
+  expect(await codeOf(spec.members.remove(url))).toBe('not-found')
+})
+
+it('an admin with a read-only token can remove nobody, but can still replace its identity', async () => {
+  const { ada, mallory, spec } = await setUp('admin', { access: { readOnly: ['*'] } })
+  const copy = await openDocument(mallory, spec.url)
+  await synced(copy)
+  expect(await codeOf(copy.members.remove(ada.id))).toBe('not-allowed')
+  await ada.close()
+  expect((await replace(mallory)).lost).toEqual([])
+})
+
+it('a share that cannot be moved does not block replaceIdentity', async () => {
+  const { mallory, spec } = await setUp('admin')
+  vi.spyOn(LogConnection.prototype, 'append').mockImplementation(async function (
+    this: LogConnection,
+    entry,
+    ...rest
+  ) {
+    return entry.kind === 'replace' ? 'quota' : append.call(this, entry, ...rest)
+  })
+  expect((await replace(mallory)).lost).toEqual([spec.url])
+})
+
+it('a share that has moved to a new identity is not synced until the user opens it', async () => {
+  const { mallory, who, spec } = await setUp('write')
+  body(spec).insert(0, 'large')
+  await saved(spec)
+  await replace(mallory)
+  const phone = await open(who.userId, 2, { version: 2 })
+  const host = hostOf(phone, 'documents')
+  await syncClosedDocuments(OpenDocuments.of(host))
+  expect(await host.storage.list(`roster/${spec.id}/`)).toEqual([])
+  expect(await listDocuments(phone)).toMatchObject([{ id: spec.id, openedAt: undefined }])
+  await shows(await openDocument(phone, spec.url), 'large')
+  await expect.poll(() => listDocuments(phone)).toMatchObject([{ openedAt: expect.any(Date) }])
+})
