@@ -3,6 +3,7 @@
 import { expect, it } from 'vitest'
 import { PART_BYTES } from '../../../client/core/channels/files/offer.ts'
 import { Downloads } from '../../../client/core/channels/files/receive.ts'
+import { tryDecodeCbor } from '../../../client/core/channels/messages.ts'
 import type { IncomingFile } from '../../../client/index.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 
@@ -17,10 +18,17 @@ function receiver() {
   }
   const downloads = new Downloads({ storage, onFailure: expect.unreachable } as never)
   let call = 0
-  /** Offers a file of `parts` whole parts and one byte. The sender then sends `sent` bytes, and ends the stream. */
+  /** Offers a file of `parts` whole parts and one byte. The sender stops at the offset `sent`, and ends the stream. */
   const offer = async (parts: number, sent = 0, more = {}) => {
-    const readable = new Blob([new Uint8Array(sent)]).stream()
-    const stream = { readable, writable: new WritableStream(), reset() {} }
+    const { readable, writable } = new TransformStream()
+    const write = (answer: Uint8Array) => {
+      const offset = tryDecodeCbor(answer)[0] as number
+      new Blob([new Uint8Array(sent - offset)])
+        .stream()
+        .pipeTo(writable)
+        .catch(() => {}) // The receiver reports failures.
+    }
+    const stream = { readable, writable: new WritableStream({ write }), reset() {} }
     const header = {
       name: 'photo.jpg',
       type: '',
@@ -42,14 +50,12 @@ function receiver() {
   return { rows, offer, receive, pretend }
 }
 
-it('leaves no parts behind when a smaller file with the same hash completes', async () => {
-  const { rows, receive, pretend } = receiver()
+it('does not orphan parts when a smaller file with the same hash completes', async () => {
+  const { rows, offer, receive } = receiver()
   await receive(8, 3 * PART_BYTES)
-  await receive(1, PART_BYTES + 1)
-  rows.set('files/index/full', encodeCbor([Date.now() + 1_000, 511, 511, ''], 'index'))
-  pretend('old', 1)
-  await receive(1, PART_BYTES + 1, { hash: 'b'.repeat(64) })
-  expect([...rows.keys()]).toEqual(['files/index/full'])
+  await (await offer(1, PART_BYTES + 1)).accept()
+  // The index is the only record of the parts, so without it they could never be deleted.
+  expect([(await offer(8)).receivedBytes, rows.size]).toEqual([3 * PART_BYTES, 4])
 })
 
 it('reports received bytes only for the size, name and type that the user has accepted', async () => {
