@@ -138,7 +138,10 @@ function roomScope(access: RoomAccess): Omit<Scope, 'tag'> {
     requireSend: access.requireSend,
     enforce({ key }, ledger) {
       if (key.startsWith('ban/'))
-        access.exclude(({ id, access }) => ledger.isBanned(id) || ledger.isBanned(access?.userId ?? id))
+        access.exclude(
+          ({ id, access }) =>
+            ledger.isBanned(id) || ledger.isBanned(access?.userId ?? access?.unconfirmedUserId ?? id),
+        )
     },
   }
 }

@@ -2,10 +2,12 @@
 // such as messages to offline peers and `room.addMedia`. A feature supplies them with `host.extend()`.
 
 import type { Share } from '../../protocol/core/base/traffic.ts'
+import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
 import type { Contact, MailOptions, MailReceipt, Room, To, Via } from './api.ts'
 import type { Endpoint, FeatureStatus, PeerId } from './base/types.ts'
 import type { SignOutHooks } from './identity/identity.ts'
 import type { Handling, PeerLink } from './link/peer-link.ts'
+import type { ActiveRoom } from './room/active-room.ts'
 import type { DirectExtensions } from './webrtc/direct-path.ts'
 
 /** The extension points of the core. In each client, only one feature may use a given extension point. */
@@ -18,6 +20,8 @@ export interface Extensions extends DirectExtensions, SignOutHooks {
   readonly ready?: Promise<void>
   /** Returns true if the edge has reported that this client's identity replaced another. */
   hasPredecessor?(): boolean
+  /** Returns true if this client remembers another key for the user. The peer then counts as having no user, whatever the edge says. */
+  hasOtherKey?(userId: string | undefined, id: string): boolean
   /** Implements `room.addMedia`. Resolves to a function that stops sharing the stream. */
   addMedia?(room: Room, stream: MediaStream, to: To | undefined): Promise<() => void>
   /** Returns true while the feature has latency-sensitive traffic that does not pass through the links. */
@@ -89,6 +93,8 @@ export interface ClientFeatures {
   /** Holds a message from an endpoint that may be about to appear in one of the application's rooms. */
   hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void
   linkChanged(link: PeerLink): void
+  /** Applies `hasOtherKey` to a member's access. This must precede any use of that access. */
+  checkUser(room: ActiveRoom, member: KnownMember): void
   membersChanged(): void
   /** Called when the client starts closing. `cause` is set unless the application asked for that. */
   abort(cause?: unknown): void

@@ -189,7 +189,7 @@ class ChannelRouter implements MessageRouter {
     return call
   }
 
-  /** Finds the peer of a user. If we have never seen the user in the directory, a room may still know a connected peer as that user. */
+  /** Finds the peer of a user. If the directory fails, a room may still know one, whose key is then checked against the one that we remember. */
   #peerOf({ to, options: { signal } }: RoutedMessage, deadlineMs: number, isFresh: boolean): Promise<PeerId> {
     const userId = addressOf(to).userId as string
     const limits = {
@@ -227,11 +227,11 @@ class ChannelRouter implements MessageRouter {
       if (current === to) throw error
       to = current
       this.#progress.set(`${to} ${id}`, progress)
-      return this.#send(to, this.#port.endpointOf(to) !== undefined, message)
+      return this.#send(to, this.#endpointOf(to, userId) !== undefined, message, userId)
     }
     const sending = isForTab
       ? this.#port.sendByLink(message.to, data, options)
-      : this.#send(to, endpoint !== undefined, message).catch(readdress)
+      : this.#send(to, this.#endpointOf(to, userId) !== undefined, message, userId).catch(readdress)
     const call = isForTab ? sending : this.#waitFor(sending, () => to, message, deadlineMs)
     const progress: Progress = { channel, call, userId: userId ?? endpoint?.access?.userId }
     this.#progress.set(`${to} ${id}`, progress)
@@ -303,12 +303,27 @@ class ChannelRouter implements MessageRouter {
     this.#mail?.peerLeft(peer)
   }
 
-  async #send(to: PeerId, isConnected: boolean, { id, data, options }: RoutedMessage): Promise<Via> {
+  /** A user's key is not enough to receive that user's messages over a link, because a removed device has it too. */
+  #endpointOf(to: PeerId, userId: string | undefined) {
+    const endpoint = this.#port.endpointOf(to)
+    return userId === undefined || endpoint?.access?.userId === userId ? endpoint : undefined
+  }
+
+  async #send(
+    to: PeerId,
+    isConnected: boolean,
+    { id, data, options }: RoutedMessage,
+    userId?: string,
+  ): Promise<Via> {
     await this.#host.allOpen // If mail failed to load, this tries again.
     const { priority = 'normal', ttlMs, signal } = options
     const link: MessageLink = {
-      endpoint: () => this.#port.endpointOf(to)?.connectionId,
-      send: (timeoutMs) => this.#port.sendByLink(to, data, { ...options, timeoutMs }),
+      endpoint: () => this.#endpointOf(to, userId)?.connectionId,
+      send: async (timeoutMs) => {
+        const endpoint = userId === undefined ? to : this.#endpointOf(to, userId)
+        if (endpoint === undefined) throw new WaypostError('peer-unreachable', `'${userId}' has left`)
+        return this.#port.sendByLink(endpoint, data, { ...options, timeoutMs })
+      },
     }
     if (this.#mail !== undefined)
       return (await this.#mail.send({ to, id, data, priority, ttlMs, signal, isConnected, link })).via

@@ -20,7 +20,7 @@ type Addresses = readonly DeviceAddress[] | undefined
 interface Lookup {
   readonly requestedAtMs: number
   readonly addresses: Promise<Addresses>
-  /** Whether the peer has several devices. Falls back to the last known answer if this lookup fails. */
+  /** Whether the peer has several devices, counting one that has just been removed. Falls back to the last known answer if this lookup fails. */
   readonly hasSeveral: Promise<boolean>
   /** The latest answer received so far, from this lookup or an earlier one. */
   knownAnswer: boolean | undefined
@@ -64,7 +64,8 @@ export class DeviceDirectory {
     const { hasSeveral: before = false, knownAnswer } = this.#lookups.get(peer) ?? {}
     const addresses = this.#fetch(peer)
     const hasSeveral = addresses.then(async (all) => {
-      lookup.knownAnswer = all === undefined ? await before : all.length > 1
+      const isMailOnly = this.#servers().apis.some((api) => api.isMailOnly.get(peer))
+      lookup.knownAnswer = all === undefined ? await before : all.length > 1 || isMailOnly
       return lookup.knownAnswer
     })
     const lookup: Lookup = { requestedAtMs: wallClockMs(), addresses, hasSeveral, knownAnswer }

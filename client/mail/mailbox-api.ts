@@ -48,6 +48,8 @@ interface Answer {
 }
 
 export class MailboxApi {
+  /** True for a peer that has just removed a device, which a link might still lead to. */
+  readonly isMailOnly = new BoundedMap<PeerId, boolean>(MAIL_PEERS_MAX)
   readonly #edge: EdgeAccess
   readonly #denied: (error: WaypostError) => void
   readonly #closing = new AbortController()
@@ -117,9 +119,9 @@ export class MailboxApi {
 
   /** Returns undefined if the edge does not answer. */
   async getDevices(peer: PeerId): Promise<readonly PeerId[] | undefined> {
-    const { devices, first } = (await this.#request(peer, 'devices'))?.body ?? {}
+    const { devices, first, isMailOnly } = (await this.#request(peer, 'devices'))?.body ?? {}
     if (!Array.isArray(devices)) return undefined
-
+    this.isMailOnly.set(peer, isMailOnly === true)
     const valid = [...new Set<unknown>(devices)].filter(
       (id): id is PeerId => typeof id === 'string' && isPeerId(id),
     )

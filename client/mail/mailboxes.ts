@@ -183,7 +183,8 @@ export class Mailboxes {
     return mailbox
   }
 
-  #connect(mailbox: Mailbox): void {
+  #connect(mailbox: Mailbox, takeovers = 0): void {
+    mailbox.ended = undefined
     const socket: FeatureSocket = mailbox.edge.createSocket({
       path: `v1/mailboxes/${this.#host.self.id}?device=${peerIdText(this.#mailState.device)}`,
       subprotocols: (pass) => mailSubprotocols(client.connecting(), pass),
@@ -196,6 +197,10 @@ export class Mailboxes {
         )
         const problem = socket.cause ?? `the connection to the mailbox ended: ${reason}`
         markLost(mailbox, reason === 'superseded' ? 'superseded' : 'failed', problem)
+        // A user's device is never evicted while it is in use, so someone is posing as this one. We keep taking the mailbox back.
+        if (reason !== 'superseded' || this.#host.waypost.userId === undefined) return
+        const atMs = nowMs() + backoffMs(takeovers, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS)
+        mailbox.nextPublication = setAlarm(atMs, () => this.#connect(mailbox, takeovers + 1))
       },
     })
     const client = new MailboxClient(socket, {
@@ -205,6 +210,9 @@ export class Mailboxes {
       },
       received: (envelopes) => this.#listener.received(envelopes),
       prekeysLeft: (left) => void this.#publish(mailbox, left),
+      signedPrekey: (publicKey) => {
+        mailbox.prekeys.reported = publicKey
+      },
       dropped: (reason) => this.#host.dropped(reason),
     })
     mailbox.connection = { socket, client }

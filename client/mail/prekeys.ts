@@ -1,9 +1,10 @@
 // Publishes what other peers need to write to this client's mailbox at one edge: fresh prekeys, and the access key for its contacts.
 // Both are stored on this device before they are published.
 
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import * as t from '../../protocol/core/base/codec.ts'
 import { HOUR_MS } from '../../protocol/core/base/units.ts'
-import { forgetOldPrekeys, makePrekeys, replenish } from '../../protocol/mail/crypto/prekeys.ts'
+import { forgetOldPrekeys, keyPairOf, makePrekeys, replenish } from '../../protocol/mail/crypto/prekeys.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_PREKEY_ROTATION_MS } from '../../protocol/mail/limits.ts'
 import { MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'
 import { nowMs, wallClockMs } from '../core/index.ts'
@@ -25,6 +26,8 @@ interface Publication {
 }
 
 export class PrekeyPublisher {
+  /** The signed prekey that the mailbox has reported. Someone who posed as this device may have replaced ours. */
+  reported: Uint8Array | undefined
   readonly #state: MailState
   readonly #api: MailboxApi
   /** The storage key that records which signed prekey this edge has. The prekey is identified by the hour of its creation. */
@@ -54,22 +57,31 @@ export class PrekeyPublisher {
     this.#prekeysLeft = prekeysLeft
     this.#next ??= this.#busy.then(async () => {
       this.#next = undefined
-      if (!this.#hasPublishedAccessKey)
+      const isForeign = await this.#isForeign()
+      if (isForeign || !this.#hasPublishedAccessKey)
         await this.#api.setAccessKey(this.#state.address, this.#state.accessKey)
       this.#hasPublishedAccessKey = true
-      await this.#publishPrekeys(this.#prekeysLeft)
+      await this.#publishPrekeys(isForeign ? 0 : this.#prekeysLeft, isForeign)
     })
     this.#busy = this.#next.catch(() => {}) // The caller gets the error.
     return this.#next
   }
 
-  async #publishPrekeys(prekeysLeft: number): Promise<void> {
+  async #isForeign(): Promise<boolean> {
+    const [newest] = this.#state.prekeys.signed
+    const own = this.reported && newest && (await keyPairOf(this.#state.suite, newest)).publicKey
+    return own !== undefined && !equalBytes(own, this.reported ?? own)
+  }
+
+  async #publishPrekeys(prekeysLeft: number, isForeign: boolean): Promise<void> {
     // Retry a rejected publication instead of generating another one, because new prekeys would push older ones out of storage.
-    this.#pending = (await this.#state.exclusively(() => this.#makePrekeys(prekeysLeft))) ?? this.#pending
+    this.#pending =
+      (await this.#state.exclusively(() => this.#makePrekeys(prekeysLeft, isForeign))) ?? this.#pending
     const pending = this.#pending
     if (pending === undefined) return
     await this.#api.publishPrekeys(this.#state.address, pending.bytes)
     this.#pending = undefined
+    this.reported = undefined
     if (this.#publishedKey === undefined) return
     // If this commit fails, the prekeys are simply published again.
     await this.#state.storage
@@ -78,7 +90,7 @@ export class PrekeyPublisher {
   }
 
   /** Generates a publication, or returns undefined if the edge has enough fresh prekeys. */
-  async #makePrekeys(prekeysLeft: number): Promise<Publication | undefined> {
+  async #makePrekeys(prekeysLeft: number, isForeign: boolean): Promise<Publication | undefined> {
     const { suite, me, storage } = this.#state
     const dateMs = wallClockMs()
     const known = forgetOldPrekeys(this.#state.prekeys, dateMs)
@@ -91,7 +103,7 @@ export class PrekeyPublisher {
     const isPublished =
       this.#publishedKey === undefined || (published && t.tryDecode(t.u32, published)) === newest?.madeHour
     const areEnough = prekeysLeft > MAILBOX_PREKEYS_LOW || nowMs() - this.#madeAtMs < MAIL_REPLENISH_MS
-    if (isFresh && isPublished && areEnough) return undefined
+    if (isFresh && isPublished && areEnough && !isForeign) return undefined
     const made = await (isFresh
       ? replenish(suite, me, dateMs, known, areEnough ? 0 : undefined)
       : makePrekeys(suite, me, dateMs, known))

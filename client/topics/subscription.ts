@@ -273,7 +273,10 @@ export class Subscription {
         return
       case 'deliver': {
         if (this.#host.isBlocked(effect.publisherKey.peer)) return
-        const from = this.#codec.contactOf(effect.publisherKey)
+        const named = this.#codec.contactOf(effect.publisherKey)
+        const from = this.#host.client.hasOtherKey(named.userId, named.id)
+          ? { ...named, userId: undefined }
+          : named
         const sentAt = new Date(timeOf(effect.message.id, this.#gossip.edgeTime(nowMs())))
         const via = effect.from === RELAY ? 'relay' : 'direct'
         return this.#eachInbox((inbox) => inbox.deliver(effect.value, { from, sentAt, via }))

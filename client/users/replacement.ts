@@ -4,7 +4,7 @@
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { orAborted } from '../../protocol/core/base/promises.ts'
 import { checkOptions, hostOf, type IdentitySecret, type PeerId, type Waypost } from '../core/index.ts'
-import { type DocumentMover, usersOf } from './index.ts'
+import { type DocumentMover, request, usersOf } from './index.ts'
 
 export interface ReplaceOptions {
   /** Returns the new secret. From now on, `identity.secret` must return the same on the user's other devices. */
@@ -32,12 +32,18 @@ export async function replaceIdentity(
     throw new TypeError(
       "replaceIdentity: documents must be `moveDocuments` from 'waypost/documents', or false",
     )
-  const { client, signal, onClose } = hostOf(waypost, 'users')
+  const { client, edge, signal, onClose } = hostOf(waypost, 'users')
   signal.throwIfAborted()
   if (client.replaceIdentity === undefined || (await usersOf(waypost).enrolment()) === undefined)
     throw new WaypostError(
       'not-allowed',
       'only a user who has connected to a closed edge can replace an identity',
+    )
+  // The documents move before the edge sees the replacement, so a refusal then would leave them with a key that it does not accept.
+  if (!(await request<{ mayReplace: boolean }>(edge, 'v1/devices', { withNewToken: true })).mayReplace)
+    throw new WaypostError(
+      'not-allowed',
+      'replacing an identity needs a token with `mayReplaceIdentity: true`',
     )
   const replacing = client.replaceIdentity(
     () => orAborted(Promise.resolve(secret()), signal),

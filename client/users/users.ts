@@ -61,8 +61,8 @@ export class Users {
   readonly #enrolments = new Map<EdgeAccess, Promise<void>>()
   readonly #retries = new Map<EdgeAccess, ReturnType<typeof setTimeout>>()
   readonly #lookups = new BoundedMap<string, Lookup>(CACHED_MAX)
-  /** The records that this tab has used. Another tab may have stored newer ones, but this tab must emit `keychange` as well. */
-  readonly #seen = new BoundedMap<string, UserRecord>(CACHED_MAX)
+  /** The records that this tab knows, including all that were stored when it started. Another tab may have stored newer ones, but this tab must emit `keychange` as well. */
+  readonly #seen = new Map<string | undefined, UserRecord>()
   #isRemovingSelf = false
 
   constructor(host: FeatureHost) {
@@ -72,12 +72,16 @@ export class Users {
     host.extend({
       ready: this.ready,
       hasPredecessor: () => Boolean(this.#user?.previousIds.length),
+      hasOtherKey: (userId, id) =>
+        id !==
+        (userId !== undefined && userId === this.userId ? host.self.id : (this.#seen.get(userId)?.id ?? id)),
       leave: async () => this.#user && this.removeDevice(await this.deviceId()),
     })
     host.signal.addEventListener('abort', () => this.#retries.forEach(clearTimeout))
     host.onPeer(({ id, access }, isConnected) => {
-      if (isConnected && access?.userId !== undefined)
-        this.#checkKey(access.userId, id).catch(host.reportFailure("checking a user's key"))
+      const userId = access?.userId ?? access?.unconfirmedUserId
+      if (isConnected && userId !== undefined)
+        this.#checkKey(userId, id).catch(host.reportFailure("checking a user's key"))
     })
   }
 
@@ -155,6 +159,8 @@ export class Users {
   async #start(): Promise<void> {
     const { client, edges } = this.#host
     checkOptions('connect: replace', client.replace, ['identity', 'device', 'note'])
+    for (const [, bytes] of await this.#host.storage.list('userId/'))
+      this.#see(JSON.parse(new TextDecoder().decode(bytes)))
     const stored = await this.#read<Enrolment>('enrolment')
     this.#adopt(stored?.user)
     edges.on('online', (isOnline) => {
@@ -226,6 +232,7 @@ export class Users {
   #adopt(user: Enrolment['user']): void {
     this.#user = user
     this.#host.client.setUserId(user?.userId)
+    this.#host.client.checkUsers()
   }
 
   // ---- lookups ---------------------------------------------------------------------------------------------------
@@ -288,8 +295,13 @@ export class Users {
     const userId = query[0] === 'userId' ? query[1] : await this.#read<string>(keyOf(query))
     if (userId === undefined) return undefined
     const stored = this.#seen.get(userId) ?? (await this.#read<UserRecord>(keyOf(['userId', userId])))
-    if (stored !== undefined && !this.#seen.has(userId)) this.#seen.set(userId, stored)
+    if (stored !== undefined && !this.#seen.has(userId)) this.#see(stored)
     return this.#seen.get(userId)
+  }
+
+  #see(record: UserRecord): void {
+    this.#seen.set(record.userId, record)
+    this.#host.client.checkUsers()
   }
 
   /** Stores a record from the edge, and returns the record to use. */
@@ -300,7 +312,7 @@ export class Users {
     const known = this.#seen.get(userId)
     // An edge that has missed a replacement must not lead us back to an identity that may have been stolen.
     if (known?.id === id || known?.previousIds.includes(id)) return known
-    this.#seen.set(userId, record)
+    this.#see(record)
     if (known !== undefined) {
       this.#lookups.delete(key)
       this.#host.client.emit('keychange', { userId, id, previousId: known.id })

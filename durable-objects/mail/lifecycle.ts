@@ -51,7 +51,10 @@ export function storeRemoval(storage: DurableObjectStorage, id: string, issuedAt
   const devices = storedDevices(storage)
   const slot = devices.findIndex((device) => device.id === id)
   if (slot < 0 || devices[slot]?.isRemoved) return slot
-  storage.kv.put(DEVICES_KEY, devices.with(slot, { ...(devices[slot] as ListedDevice), isRemoved: true }))
+  storage.kv.put(
+    DEVICES_KEY,
+    devices.with(slot, { ...(devices[slot] as ListedDevice), isRemoved: true, seenAtMs: Date.now() }),
+  )
   const { ids, tokensFromMs } = storage.kv.get<Removals>(REMOVALS_KEY) ?? NO_REMOVALS
   storage.kv.put(REMOVALS_KEY, {
     ids: [...ids, id].slice(-REMOVED_MAX),

@@ -30,7 +30,7 @@ import {
   publicationCost,
   RELEASED_BYTES_MIN,
 } from '../../protocol/mail/cost.ts'
-import { splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
+import { readHead, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
 import {
   encodeMail,
   HELLO_HEADER,
@@ -176,7 +176,12 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       stored: machine.stats(Date.now()).envelopes,
       oneTimeLeft: this.#owner.oneTimeLeft,
     } as const
-    this.#sendToOwner([encodeMail(ready)])
+    const head = this.#owner.prekeyHead()
+    const publicKey = head && readHead(head)?.publicKey
+    this.#sendToOwner([
+      encodeMail(ready),
+      ...(publicKey ? [encodeMail({ kind: 'signedPrekey', publicKey })] : []),
+    ])
     this.#pusher.ownerConnected()
     this.#receive({ kind: 'hello', window: hello, cursor: hello.cursor })
     return undefined
@@ -344,6 +349,13 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     const firstPage = () => this.#machine.page(undefined, Infinity, Date.now())?.envelopes ?? []
     for (let page = firstPage(); page.length > 0; page = firstPage())
       if (!this.deleteEnvelopes(page.map(({ id }) => id))) throw this.#storeError
+  }
+
+  /** Makes the owner connect again with a new token. One-time prekeys are dropped, because a device cannot tell whether they are its own. */
+  tokensRevoked(): void {
+    for (const socket of this.sockets.all.keys()) this.sockets.close(socket, 'lease-ended')
+    const head = this.#owner.prekeyHead()
+    if (head !== undefined) this.#owner.publish(head, [], false)
   }
 
   /** Called when another of the owner's devices takes over this mailbox. */

@@ -18,7 +18,14 @@ export const CURSOR_BYTES = 34
  * Frame numbers, which are never reused. The core's frames `batch`, `refusal`, `passWanted` and `pass` travel
  * on the same socket, so these numbers must differ from theirs.
  */
-export const MAIL_FRAME = { hello: 0x60, ready: 0x61, envelope: 0x65, ack: 0x66, prekeysLeft: 0x67 } as const
+export const MAIL_FRAME = {
+  hello: 0x60,
+  ready: 0x61,
+  envelope: 0x65,
+  ack: 0x66,
+  prekeysLeft: 0x67,
+  signedPrekey: 0x68,
+} as const
 
 /** The ways in which a sender can prove that it may write to a mailbox. */
 export const MAIL_PROOF = { access: 1, proofOfWork: 2 } as const
@@ -60,6 +67,8 @@ export const MAIL_CODEC = t.union(
     ack: { ids: t.list(envelopeId, { max: MAILBOX_ACK_IDS_MAX }) },
     /** Sent to the owner when few one-time prekeys are left. */
     prekeysLeft: { left: t.u16 },
+    /** Follows `ready` if the mailbox has prekeys, so that the owner can check that they are its own. */
+    signedPrekey: { publicKey: t.rest },
   },
   { numbers: MAIL_FRAME },
 )

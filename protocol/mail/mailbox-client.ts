@@ -43,6 +43,8 @@ export interface MailboxListener {
   received(envelopes: readonly ReceivedEnvelope[]): void
   /** Called when the mailbox is running out of one-time prekeys. */
   prekeysLeft(left: number): void
+  /** Called after `ready`, with the signed prekey that the mailbox gives to senders. */
+  signedPrekey?(publicKey: Uint8Array): void
   dropped(reason: DropReason): void
 }
 
@@ -130,6 +132,7 @@ export class MailboxClient {
       return this.#listener.ready(frame.stored, frame.oneTimeLeft)
     }
     if (frame.kind === 'prekeysLeft') return this.#listener.prekeysLeft(frame.left)
+    if (frame.kind === 'signedPrekey') return this.#listener.signedPrekey?.(frame.publicKey)
     if (frame.kind === 'pass') return this.#socket.passRenewed(frame.pass)
     if (frame.kind !== 'envelope') return this.#listener.dropped('unexpected')
 

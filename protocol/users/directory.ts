@@ -3,6 +3,7 @@
 //
 // Invariants: a user has one identity at a time, an identity belongs to one user forever, and a replaced identity never comes back.
 
+import type { Access } from '../core/access/access.ts'
 import * as t from '../core/base/codec.ts'
 import { KIB } from '../core/base/units.ts'
 import { SIZES } from '../core/crypto/suite.ts'
@@ -46,6 +47,32 @@ export const PUBLISHED_KEYS = t.record({
   signature: t.bytes(SIZES.signature),
 })
 
+/** The length of `PUBLISHED_KEYS` in base64url. */
+export const KEYS_LENGTH = Math.ceil(
+  ((SIZES.signaturePublicKey + SIZES.kemPublicKey + SIZES.signature) * 4) / 3,
+)
+
+/** A replacement cannot be undone. So unless the application says otherwise, only a token without any restriction can make one. */
+export function mayReplaceIdentity({
+  mayReplaceIdentity,
+  rooms,
+  documents,
+  readOnly,
+  rights,
+}: Access): boolean {
+  return mayReplaceIdentity ?? !(rooms || documents || rights || readOnly?.length)
+}
+
+/**
+ * Says which lookups a token needs. Mail and documents name users and show the users of peers. A room needs only the first kind, for the
+ * members of an agreement. A guest without mail needs neither.
+ */
+export function lookupsOf({ userId, rights = ['join', 'mail'], rooms, documents }: Access) {
+  const isMember = userId !== undefined && rights.includes('join')
+  const byPeer = rights.includes('mail') || (isMember && documents?.length !== 0)
+  return { byPeer, byUser: byPeer || (isMember && rooms?.length !== 0) }
+}
+
 export interface EnrolRequest {
   /** The identity's `PUBLISHED_KEYS` in base64url. */
   readonly keys?: string
@@ -62,9 +89,10 @@ export interface Applicant {
   readonly userId: string
   readonly id: PeerId
   readonly issuedAtMs: number
+  readonly mayReplace: boolean
 }
 
-export type EnrolRefusal = 'identity-conflict' | 'identity-replaced' | 'token-stale'
+export type EnrolRefusal = 'identity-conflict' | 'identity-replaced' | 'token-stale' | 'not-allowed'
 
 /** One shard of the directory. It holds the entries of some users, and the reverse entries of some identities. */
 export interface DirectoryService {
@@ -86,7 +114,7 @@ export function isFresh(issuedAtMs: number, nowMs: number, tokensFromMs = 0): bo
 /** Returns the user's entry after an enrolment, which is the same object if nothing changes. */
 export function enrol(
   entry: UserEntry | undefined,
-  { userId, id, issuedAtMs }: Applicant,
+  { userId, id, issuedAtMs, mayReplace }: Applicant,
   { replaces, note }: Pick<EnrolRequest, 'replaces' | 'note'>,
   nowMs: number,
 ): UserEntry | EnrolRefusal {
@@ -95,6 +123,7 @@ export function enrol(
   if (entry !== undefined && replaces !== 'any' && !replaces.includes(entry.id)) return 'identity-conflict'
   if (!isFresh(issuedAtMs, nowMs, entry?.tokensFromMs)) return 'token-stale'
   if (entry === undefined) return { userId, id, previousIds: [], note, tokensFromMs: 0 }
+  if (!mayReplace) return 'not-allowed'
   // Whoever stole the old identity may have stolen a token with it, so a replacement also revokes all earlier tokens.
   const previousIds = [...entry.previousIds, entry.id].slice(-PREVIOUS_IDS_MAX)
   return { userId, id, previousIds, note, tokensFromMs: issuedAtMs }

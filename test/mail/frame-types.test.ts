@@ -14,6 +14,7 @@ const FRAMES_EVER = {
   101: 'envelope',
   102: 'ack',
   103: 'prekeysLeft',
+  104: 'signedPrekey',
 }
 
 describeNumbers([

@@ -44,6 +44,7 @@ const FIELDS: Readonly<Record<MailFrameKind, Readonly<Record<string, fc.Arbitrar
   envelope: { id: exactly(16), priority, hour: u32, cursor: exactly(34), envelope: rest },
   ack: { ids: fc.array(exactly(16), { maxLength: 5 }) },
   prekeysLeft: { left: u16 },
+  signedPrekey: { publicKey: rest },
 }
 const KINDS = Object.keys(MAIL_FRAME) as MailFrameKind[]
 

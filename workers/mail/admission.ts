@@ -52,6 +52,7 @@ export interface MailboxStub extends LeaseStub {
   /** Returns the slot that the device had, or -1. */
   removeDevice(id: string, issuedAtMs: number): Promise<number>
   vacate(reason: 'device-removed' | 'identity-replaced'): Promise<void>
+  tokensRevoked(): Promise<void>
   deletePrekeys(): Promise<void>
   subscribe(subscription: Subscription | null): Promise<void>
 }

@@ -5,7 +5,7 @@ import { deviceName, leastRecentlySeen, mailboxObjectName } from '../../protocol
 import { payerOf } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
-import { type DeviceStore, issuedAtMs, refusalOf } from '../users/index.ts'
+import { type DeviceStore, issuedAtMs, refusalOf, revokeTokens } from '../users/index.ts'
 import { type Bindings, type MailboxStub, mailboxOf } from './admission.ts'
 
 const mailbox = (c: EdgeContext, owner: PeerId, slot = 0) =>
@@ -36,12 +36,17 @@ export const devices: DeviceStore = {
   async add(c, owner, device, mayReplace) {
     const slot = await addDevice(c, owner, device)
     if (slot !== 'too-many-devices' || !mayReplace) return typeof slot === 'string' ? slot : undefined
+    await revokeTokens(c)
     await devices.remove(c, owner, leastRecentlySeen(await mailbox(c, owner).devices()).id, 'device-removed')
     return devices.add(c, owner, device, false)
   },
   async remove(c, owner, device, reason) {
     const slot = await mailbox(c, owner).removeDevice(device, c.get('access')?.issuedAt?.getTime() ?? 0)
     if (slot >= 0) await mailbox(c, owner, slot).vacate(reason)
+    if (reason !== 'device-removed' || c.get('userId') === undefined) return
+    // A thief may have opened any of the mailboxes, by posing as its device.
+    const all = await mailbox(c, owner).devices()
+    await Promise.all(all.map((_, each) => mailbox(c, owner, each).tokensRevoked()))
   },
   async retire(c, owner) {
     // The first mailbox takes the requests that name no device, so it must refuse them even if its own device was removed earlier.

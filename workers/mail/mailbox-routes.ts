@@ -1,9 +1,10 @@
 // The routes for a mailbox's socket, for the prekeys that its owner publishes, and for the rules that say who may send to it.
 
+import { leaseLifetimeMs } from '../../protocol/core/access/lease.ts'
 import { makeChallenge } from '../../protocol/core/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/admission/limits.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
-import { KIB } from '../../protocol/core/base/units.ts'
+import { KIB, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { PREKEY_DRAW_COST } from '../../protocol/mail/cost.ts'
 import type { PrekeyDrop } from '../../protocol/mail/crypto/drops.ts'
@@ -74,6 +75,9 @@ const DrawnPrekeys = s.object(
 const DeviceList = s.object(
   {
     devices: s.described('The active devices. Send one envelope to each', s.list(s.peerId)),
+    isMailOnly: s.optional(
+      s.described('A removed device may still be in rooms, so do not use links', s.flag),
+    ),
     first: s.described('The device that is used when a request does not name one', s.nullable(s.peerId)),
   },
   'DeviceList',
@@ -191,7 +195,9 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
 async function listDevices(c: EdgeContext): Promise<Response> {
   const all = await mailboxOf(c).stub.devices()
   const body: s.TypeOf<typeof DeviceList> = { devices: activeDevices(all), first: all[0]?.id ?? null }
-  return c.json(body)
+  const sinceMs = Date.now() - leaseLifetimeMs(Infinity, c.get('settings').ACCESS_LEASE_MS) - MINUTE_MS
+  const isMailOnly = c.get('access') && all.some(({ isRemoved, seenAtMs }) => isRemoved && seenAtMs > sinceMs)
+  return c.json(isMailOnly ? { ...body, isMailOnly } : body)
 }
 
 const PUBLICATION_ERRORS: Readonly<Record<PrekeyDrop, HttpRefusal>> = {

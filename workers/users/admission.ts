@@ -1,7 +1,5 @@
 // Reads the user directory, and refuses replaced identities and revoked tokens on every route of a closed edge.
 
-import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
-import { isReservedName } from '../../protocol/core/base/names.ts'
 import { serviceClient } from '../../protocol/core/edge/service-object.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
@@ -12,13 +10,14 @@ import {
 } from '../../protocol/users/directory.ts'
 import { accessMode } from '../core/access/authorization.ts'
 import type { EdgeContext } from '../core/feature.ts'
-import { type HttpRefusal, isUpgrade } from '../core/refusal.ts'
+import type { HttpRefusal } from '../core/refusal.ts'
 import { SharedLoads } from '../core/shared-loads.ts'
 
 const ERRORS = {
   'identity-conflict': [409, 'this user already has another identity'],
   'identity-foreign': [403, 'this identity belongs to another user'],
   'identity-replaced': [403, 'this identity has been replaced'],
+  'not-allowed': [403, 'replacing an identity needs a token with `mayReplaceIdentity: true`'],
   'device-removed': [403, 'this device has been removed'],
   'too-many-devices': [409, 'this user already has the maximum number of devices'],
   'token-stale': [
@@ -54,8 +53,6 @@ export function issuedAtMs(c: EdgeContext): number {
 /** An entry with a note takes about 8 kB, so this bounds the isolate's cache to 16 MB. */
 const CACHED_MAX = 2_000
 const copies = new SharedLoads<UserEntry | undefined>('the user directory', CACHED_MAX)
-/** The replaced identities that this isolate has come across. */
-const replaced = new BoundedMap<PeerId, true>(CACHED_MAX)
 
 function cached(c: EdgeContext, key: string, load: () => Promise<UserEntry | undefined>) {
   const loaded = async () => ({ atMs: Date.now(), value: await load() })
@@ -65,25 +62,27 @@ function cached(c: EdgeContext, key: string, load: () => Promise<UserEntry | und
 /** Applies a change of a user's entry to this isolate at once. Other isolates follow within `ENTRY_CACHE_MS`. */
 export function entryChanged(c: EdgeContext, userId: string, ids: readonly PeerId[] = []): void {
   for (const key of [`user/${userId}`, ...ids]) copies.delete(`${c.get('network')}/${key}`)
-  for (const id of ids.slice(1)) replaced.set(id, true)
+}
+
+/** Refuses the user's tokens that are older than the caller's. Using the issuer's clock means that clock skew cannot refuse new tokens. */
+export async function revokeTokens(c: EdgeContext): Promise<void> {
+  const userId = c.get('userId')
+  if (userId === undefined) return
+  await shardOf(c, userId).revokeTokens(userId, issuedAtMs(c))
+  entryChanged(c, userId)
 }
 
 export async function admitUser(c: EdgeContext, peer: Uint8Array): Promise<HttpRefusal | undefined> {
   if (c.get('access') === undefined) return undefined
-  const [id, userId, room] = [peerIdText(peer), c.get('access')?.userId, c.req.param('room')]
-  // A join should not wait for the directory. Clients get a new token for each socket, and such a token is as recent as a cached entry.
-  const isJoin = room !== undefined && !isReservedName(room) && isUpgrade(c.req.raw)
-  const isRecent = userId === undefined || Math.abs(Date.now() - issuedAtMs(c)) < ENTRY_CACHE_MS
-  if (isJoin && isRecent && !replaced.has(id)) return undefined
+  const [id, userId] = [peerIdText(peer), c.get('access')?.userId]
+  // The owner of a mailbox is checked without the cache, or a thief could reopen it just after a removal has closed it.
+  if (userId !== undefined && c.req.param('id') === id) entryChanged(c, userId)
   const entry =
     userId === undefined
       ? undefined
       : await cached(c, `user/${userId}`, () => shardOf(c, userId).entry(userId))
   const owner = entry?.id === id ? entry : await cached(c, id, () => ownerOf(c, id))
-  if (owner !== undefined && owner.id !== id) {
-    replaced.set(id, true)
-    return refusalOf('identity-replaced')
-  }
+  if (owner !== undefined && owner.id !== id) return refusalOf('identity-replaced')
   if (owner !== undefined && owner.userId !== userId) return refusalOf('identity-foreign')
   return issuedAtMs(c) < (entry?.tokensFromMs ?? 0) ? refusalOf('token-expired') : undefined
 }

@@ -7,10 +7,13 @@ import {
   enrol,
   entryCost,
   isFresh,
+  KEYS_LENGTH,
+  lookupsOf,
+  mayReplaceIdentity,
   NOTE_BYTES_MAX,
   PREVIOUS_IDS_MAX,
 } from '../../protocol/users/directory.ts'
-import { pay, payerOf, payerOfRequest } from '../core/budget.ts'
+import { pay, payerOf } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
@@ -20,11 +23,12 @@ import {
   issuedAtMs,
   ownerOf,
   refusalOf,
+  revokeTokens,
   shardOf,
   type UserRefusal,
 } from './admission.ts'
 
-export { issuedAtMs, refusalOf }
+export { issuedAtMs, refusalOf, revokeTokens }
 
 const Device = s.object(
   {
@@ -60,11 +64,14 @@ declare module '../core/feature.ts' {
 }
 
 const devicesOf = (c: EdgeContext) => c.get('features').find(({ devices }) => devices)?.devices
+const mayReplace = (c: EdgeContext) => mayReplaceIdentity(c.get('access') ?? {})
 const callerOf = (c: EdgeContext) => peerIdText(c.get('pass').subject)
 
 const record = { userId: s.text(), id: s.peerId, previousIds: s.list(s.peerId) }
 const note = s.optional(s.text({ pattern: '^[\\w-]*$', maxLength: Math.ceil((NOTE_BYTES_MAX * 4) / 3) }))
-const keys = s.optional(s.described("An identity's signed public keys", s.base64url))
+const keys = s.optional(
+  s.described("An identity's signed public keys", s.text({ pattern: '^[\\w-]*$', maxLength: KEYS_LENGTH })),
+)
 const query = { network: s.networkName }
 
 const routes: Routes = {
@@ -119,8 +126,9 @@ const routes: Routes = {
     summary: "List the devices of the caller's identity",
     access: {},
     query,
-    responses: { 200: s.json('The devices', s.object({ devices: s.list(Device) })) },
-    handler: async (c) => c.json({ devices: (await devicesOf(c)?.list(c, callerOf(c))) ?? [] }),
+    responses: { 200: s.json('The devices', s.object({ devices: s.list(Device), mayReplace: s.flag })) },
+    handler: async (c) =>
+      c.json({ devices: (await devicesOf(c)?.list(c, callerOf(c))) ?? [], mayReplace: mayReplace(c) }),
   },
   'DELETE /v1/devices/:id': {
     summary: "Remove a device of the caller's identity, and revoke the user's earlier tokens",
@@ -135,12 +143,24 @@ const routes: Routes = {
 }
 
 async function findUser(c: EdgeContext): Promise<Response> {
-  if (c.get('access') === undefined) return c.json({})
-  const { userId = '', peer, withDevice, keysOf } = c.req.query()
+  const [access, { userId = '', peer, withDevice, keysOf }] = [c.get('access'), c.req.query()]
+  if (access === undefined) return c.json({})
+  const { byUser, byPeer } = lookupsOf(access)
+  // A client asks for the user of every peer that it deals with. To a token that may not know, such a peer is simply a stranger.
+  if (!byUser)
+    return peer
+      ? c.json({})
+      : refuse(
+          c,
+          403,
+          'not-allowed',
+          "looking up users needs the right 'mail', or a `userId` with a room or document",
+        )
   if (keysOf !== undefined) return c.json({ keys: await shardOf(c, keysOf).keysOf(keysOf as PeerId) })
   const entry = await (peer === undefined ? shardOf(c, userId).entry(userId) : ownerOf(c, peer as PeerId))
   const devices = entry && withDevice ? await devicesOf(c)?.list(c, entry.id) : undefined
   const deviceId = devices?.toSorted((a, b) => b.seenAtMs - a.seenAtMs)[0]?.id
+  if (peer !== undefined && !byPeer) return c.json({ deviceId })
   return c.json({
     user: entry && { userId: entry.userId, id: entry.id, previousIds: entry.previousIds },
     deviceId,
@@ -150,13 +170,13 @@ async function findUser(c: EdgeContext): Promise<Response> {
 async function enrolCaller(c: EdgeContext): Promise<Response> {
   const [userId, id, request] = [c.get('userId'), callerOf(c), c.get('body') as EnrolRequest]
   if (userId === undefined) return c.json({})
-  const applicant = { userId, id, issuedAtMs: issuedAtMs(c) }
+  const applicant = { userId, id, issuedAtMs: issuedAtMs(c), mayReplace: mayReplace(c) }
   const before = await shardOf(c, userId).entry(userId)
   // The rules are applied here first, so that a refused enrolment writes nothing and leaves no claim on the identity.
   let entry = enrol(before, applicant, request, Date.now())
   if (typeof entry !== 'string' && entry !== before) {
-    // A replacement is charged to the address, because a thief could block it by using up the user's budget.
-    const payer = await (before === undefined ? payerOf(c) : payerOfRequest(c.req.raw, c.env))
+    // Replacements have an account of their own, because a thief could block one by using up the user's usual budget.
+    const payer = await payerOf(c, before === undefined ? userId : `replacement of ${userId}`)
     await new Budget(c.env, Date.now).pay(payer, entryCost(c.get('bytes').length))
     if ((await shardOf(c, id).claim(id, userId, request.keys)) !== userId)
       return refuse(c, ...refusalOf('identity-foreign'))
@@ -181,11 +201,7 @@ async function removeDevice(c: EdgeContext): Promise<Response> {
   const wasListed = (await devices?.list(c, id))?.some((each) => each.id === device) ?? false
   // Adding the device has paid for its removal, so a thief cannot prevent that by using up the user's budget.
   if (!wasListed) await pay(c, entryCost(0))
-  if (userId !== undefined) {
-    // The limit is the time in the caller's own token, so a difference between the issuer's clock and ours cannot refuse new tokens.
-    await shardOf(c, userId).revokeTokens(userId, issuedAtMs(c))
-    entryChanged(c, userId)
-  }
+  await revokeTokens(c)
   await devices?.remove(c, id, device, 'device-removed')
   return c.json({ wasListed })
 }

@@ -5,7 +5,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { LINK_OVERHEAD_BYTES, STRANGER_WAITS_MS } from '../../../protocol/core/link/limits.ts'
 import { UNPROVEN_BYTES_MAX } from '../../../protocol/core/room/client/limits.ts'
-import { lacks } from '../../../protocol/core/room/client/roster.ts'
+import { type KnownMember, lacks } from '../../../protocol/core/room/client/roster.ts'
 import { encodeFeatureMessage, tryDecodeFeatureMessage } from '../../../protocol/core/wire/feature-message.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Via, Waypost } from '../api.ts'
@@ -19,6 +19,7 @@ import type { Identity } from '../identity/identity.ts'
 import { memoryStorage } from '../identity/memory-storage.ts'
 import { storageBelow } from '../identity/storage.ts'
 import type { Handling, PeerLink } from '../link/peer-link.ts'
+import type { ActiveRoom } from '../room/active-room.ts'
 import { BLOCKED } from '../room/blocked-peers.ts'
 import { edgeAccess, edgeDirectory } from './edge-directory.ts'
 import type { FeatureHost, RoomControl } from './feature-host.ts'
@@ -252,6 +253,18 @@ class FeatureRegistry implements ClientFeatures {
     return Object.fromEntries(entries.filter(([, status]) => status !== undefined))
   }
 
+  checkUser(room: ActiveRoom, member: KnownMember): void {
+    const { access, id, connectionId } = member
+    const named = access?.userId ?? access?.unconfirmedUserId
+    const userId = this.extensions.hasOtherKey?.(named, id) ? undefined : named
+    if (access === undefined || userId === access.userId) return
+    // The roster and the view detect changes by comparing `user`, so it must differ too.
+    const user = JSON.stringify({ userId, claims: access.claims })
+    member.access = { ...access, userId, unconfirmedUserId: named, user }
+    room.connection.machine.roster.access.set(connectionId, member.access)
+    this.#client.views.get(room.name)?.pathChanged(connectionId)
+  }
+
   membersChanged(): void {
     for (const handler of this.#memberHandlers) handler()
   }
@@ -296,6 +309,11 @@ function clientControl(client: WaypostClient): FeatureHost['client'] {
     keysOf: (identity, feature) => featureKeys(client, identity, feature),
     connectAs: (identity, replace) =>
       client.parts.reconnect?.({ identity, replace, signal: undefined }) as Promise<Waypost>,
+    hasOtherKey: (userId, id) => client.features?.extensions.hasOtherKey?.(userId, id) === true,
+    checkUsers: () => {
+      for (const room of client.rooms.values())
+        for (const member of room.members) client.features?.checkUser(room, member)
+    },
     setUserId: (userId) => void Object.assign(client.api, { userId }),
     emit: (event, change) => void client.listeners.emit(event, change),
     close: (error) => client.close(error),

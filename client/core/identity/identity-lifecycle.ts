@@ -18,12 +18,16 @@ export const ATTEMPTED = 'identity/attempted/'
 /** Marks a key that the edge has refused, so that the next `connect()` calls `secret()` again. */
 export const OUTDATED = 'identity/outdated/'
 
+/** Marks the identity's first key, whose data is not in a folder. A wrong secret may displace that key for a while. */
+export const FIRST = 'identity/first/'
+
 /** The data that belongs to the user rather than to one key: documents, blocked peers, and the keys of other users. */
 const LASTING = /^(identity|connections|blocked|documents|users\/[^/]+\/(userId|peer))\//
 const folderOf = (id: string) => `key ${id}/`
 
-/** Returns the storage of a key that has replaced another. */
-export const successorStorage = (storage: Storage, id: string) => storageBelow(storage, folderOf(id), LASTING)
+/** Returns the storage of one of the identity's keys. */
+export const storageOfKey = async (storage: Storage, id: string, hasFormer: boolean) =>
+  hasFormer && !(await storage.get(FIRST + id)) ? storageBelow(storage, folderOf(id), LASTING) : storage
 
 /** Returns the changes that delete all data that the key with this id cannot use. */
 export async function leftovers(storage: Storage, id: string): Promise<Changes> {

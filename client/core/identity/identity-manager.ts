@@ -39,12 +39,13 @@ import {
   announce,
   attemptAtEdge,
   awaitSent,
+  FIRST,
   FORMER,
   leftovers,
   OUTDATED,
   replaced,
   signedOut,
-  successorStorage,
+  storageOfKey,
   watchEnd,
 } from './identity-lifecycle.ts'
 import { rootFromSecret } from './identity-secret.ts'
@@ -231,7 +232,7 @@ async function withKeys(
       withFeatureKey(await withSession(suite, await identityFromRoot(suite, root)), root),
     ),
   )
-  const storage = formerRoots.length === 0 ? whole : successorStorage(whole, identity.id)
+  const storage = await storageOfKey(whole, identity.id, formerRoots.length > 0)
   return {
     identity,
     former: former.filter(({ id }) => id !== identity.id),
@@ -240,16 +241,21 @@ async function withKeys(
   }
 }
 
-/** The old root is stored before it is overwritten, so a crash between the two steps loses nothing. */
+/**
+ * The old root is stored before it is overwritten, so a crash between the two steps loses nothing. The data of other keys is deleted only if
+ * an edge has accepted the new one, because `secret()` may have given a wrong answer.
+ */
 async function exchangeRoot(
   place: Place,
   database: Database,
   old: Unlocked,
   root: Uint8Array,
+  isAccepted = false,
 ): Promise<void> {
   const id = peerIdText((await identityFromRoot(place.cryptography.suite, root)).id)
   if (id === old.id) return old.storage.commit(new Map([[OUTDATED + id, undefined]]))
-  const changes = new Map(await leftovers(old.storage, id))
+  const changes = new Map(isAccepted ? await leftovers(old.storage, id) : [])
+  if ((await old.storage.list(FORMER)).length === 0) changes.set(FIRST + old.id, NO_BYTES)
   for (const [key, attempted] of await old.storage.list(ATTEMPTED))
     if (key !== ATTEMPTED + id) changes.set(key.replace(ATTEMPTED, FORMER), attempted)
   await old.storage.commit(changes.set(FORMER + old.id, old.secrets.root).set(OUTDATED + id, undefined))
@@ -282,7 +288,7 @@ function replace<Result>(
     const next = { ...keys, release: async () => {} }
     successors.add(next)
     const result = await handOver(next)
-    await exchangeRoot(place, database, old, root)
+    await exchangeRoot(place, database, old, root, true)
     return result
   })
 }
@@ -297,11 +303,10 @@ async function signOut(
   checkOptions('signOut', options, ['discardUnsent', 'timeoutMs'])
   const { device, name } = place
   if (options.discardUnsent !== true && (await read(device, name)) !== undefined)
-    await withUnlocked(place, ({ id, storage }) =>
-      rootsIn(storage, FORMER).then(({ length }) =>
-        awaitSent(client, length === 0 ? storage : successorStorage(storage, id), options.timeoutMs),
-      ),
-    )
+    await withUnlocked(place, async ({ id, storage }) => {
+      const hasFormer = (await storage.list(FORMER)).length > 0
+      await awaitSent(client, await storageOfKey(storage, id, hasFormer), options.timeoutMs)
+    })
   // The other tabs must close first. Otherwise the edge would close them as a removed device.
   own.stop()
   announce(device, name)

@@ -16,6 +16,7 @@ import type { BroadcastOwner } from './broadcasts.ts'
 import { RoomConnection, type RoomListener, wrongPasswordError } from './room-connection.ts'
 
 export interface RoomOwner extends BroadcastOwner {
+  readonly features: { checkUser(room: ActiveRoom, member: KnownMember): void } | undefined
   readonly streams: { closeRoom(room: string): Promise<void> } | undefined
   /**
    * Called when we start leaving. From then on, joining the same name creates a new room. `leaving` resolves when our last messages have
@@ -181,9 +182,8 @@ export class ActiveRoom {
   }
 
   get status(): RoomStatus {
-    const { outgoing } = this.connection.machine
-    const { name, state, members } = this
-    return { name, state, peers: members.length, waitingBytes: outgoing.waitingBytes }
+    const { name, state, members, connection } = this
+    return { name, state, peers: members.length, waitingBytes: connection.machine.outgoing.waitingBytes }
   }
 
   #listener(): RoomListener {
@@ -206,6 +206,7 @@ export class ActiveRoom {
         else for (const member of this.members) this.#view?.reachChanged(member) // The socket closed while the roster was loading.
       },
       arrived: (member, hello) => {
+        this.#owner.features?.checkUser(this, member)
         const link = links.arrived(this.connection, member, !this.isHidden)
         if (hello !== undefined) link.relayed(this.connection, hello)
         this.#view?.arrived(member)
@@ -217,7 +218,10 @@ export class ActiveRoom {
         links.departed(this.connection, member)
         this.#view?.departed(member, departure)
       },
-      described: (member) => this.#view?.described(member),
+      described: (member) => {
+        this.#owner.features?.checkUser(this, member)
+        this.#view?.described(member)
+      },
       returned: (member) => {
         links.roomChanged(member.connectionId)
         this.#view?.returned(member)
@@ -227,8 +231,7 @@ export class ActiveRoom {
         this.#view?.reachChanged(member)
       },
       broadcastReported: (report) => this.#view?.delivery.report(report),
-      received: (as, from, payload) => {
-        const { connectionId } = from
+      received: (as, { connectionId }, payload) => {
         if (as === 'relay') return links.all.get(connectionId)?.relayed(this.connection, payload)
         if (as === 'signal') return links.all.get(connectionId)?.signalled(payload)
         this.#view?.delivery.receiveFrame(connectionId, payload.slice())

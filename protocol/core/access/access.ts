@@ -29,6 +29,11 @@ export interface Access {
    */
   readonly readOnly?: readonly string[] | undefined
   readonly rights?: readonly ('join' | 'send' | 'presence' | 'mail' | 'dht')[] | undefined
+  /**
+   * Whether the token can replace the user's identity, which cannot be undone. By default it can only if it has no `rooms`, `documents`,
+   * `readOnly` or `rights`.
+   */
+  readonly mayReplaceIdentity?: boolean | undefined
   /** When the access ends. For a token, the default is one hour from now. */
   readonly expiresAt?: Date | undefined
   /** When the access was granted. For a token, the default is now. Removing one of a user's devices revokes all access from before. */
@@ -74,6 +79,7 @@ const FIELDS = new Map<string, Field>([
       (value) => isNames(value) && value.every((name) => RIGHTS.includes(name as Right)),
     ],
   ],
+  ['mayReplaceIdentity', ['a boolean', (value) => typeof value === 'boolean']],
   ['expiresAt', DATE],
   ['issuedAt', DATE],
 ])

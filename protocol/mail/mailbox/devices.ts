@@ -33,6 +33,7 @@ export interface ListedDevice {
   /** The `loginId` of the token with which the device last connected. */
   readonly loginId?: string | undefined
   readonly enrolledAtMs: number
+  /** For a removed device, this is the time of its removal. */
   readonly seenAtMs: number
   /** A removed device stays in the list until another one takes its slot, so that the other devices keep theirs. */
   readonly isRemoved?: boolean

@@ -111,6 +111,7 @@ export async function verifyToken(token: string | undefined, settings: Settings)
       documents,
       readOnly,
       rights,
+      mayReplaceIdentity: payload.mayReplaceIdentity,
       expiresAt: new Date(Number(payload.exp) * 1_000),
       issuedAt: payload.iat === undefined ? undefined : new Date(Math.round(payload.iat * 1_000)),
     }

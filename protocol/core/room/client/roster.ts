@@ -20,7 +20,9 @@ import type { AccessFrame, RosterMember } from '../../wire/frames.ts'
 
 /** What the application has granted to a member on a closed edge. */
 export interface MemberAccess extends Pick<AccessFrame, 'denied' | 'user'> {
-  readonly userId?: string
+  readonly userId?: string | undefined
+  /** The user that the edge has named, if `userId` is unset because we remember another key for that user. */
+  readonly unconfirmedUserId?: string | undefined
   readonly claims?: Record<string, unknown>
 }
 

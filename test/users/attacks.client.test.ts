@@ -1,0 +1,204 @@
+// Tests what a thief, a restricted token, a lying edge and a wrong secret cannot do to a user. Each test reproduces an attack that worked.
+
+import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
+import type { Waypost } from '../../client/index.ts'
+import { type Access, createToken } from '../../client/token.ts'
+import { findUser, removeDevice, replaceIdentity } from '../../client/users/api.ts'
+import { usersOf } from '../../client/users/index.ts'
+import { Users } from '../../client/users/users.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
+import { mailSubprotocols } from '../../protocol/mail/frames.ts'
+import { codeOf, newRoom, openClient } from '../support/clients.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { passFor } from '../support/passes.ts'
+import { reportOf } from '../support/report.ts'
+import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
+import { closeCodeOf, newUser, openUser, secretOf, withOutage } from '../support/users.ts'
+
+let edge: LocalEdge
+beforeAll(async () => {
+  // Leases have their default length here, so that no test passes merely because one has ended.
+  edge = await LocalEdge.start({ vars: { TOKEN_SECRET } })
+}, 90_000)
+afterAll(() => edge.stop())
+afterEach(() => void vi.restoreAllMocks())
+
+const deviceOf = (waypost: Waypost) => usersOf(waypost).deviceId()
+const mailState = (waypost: Waypost) => reportOf(waypost).mail?.state
+const ignoreRefusals = () => vi.spyOn(Users.prototype, 'closeIfFatal').mockImplementation(() => {})
+
+async function open(...[userId, device, options]: [string, number?, Parameters<typeof openUser>[3]?]) {
+  const waypost = await openUser(edge.url, userId, device, options)
+  await expect.poll(() => mailState(waypost)).toBe('open')
+  return waypost
+}
+
+function inboxOf(waypost: Waypost) {
+  const inbox: unknown[] = []
+  waypost.channel('dm').on('message', (text, { from }) => void inbox.push([text, from.userId]))
+  return inbox
+}
+
+async function fixedToken(userId: string) {
+  const token = await createToken(TOKEN_SECRET, { userId })
+  return { token: () => token }
+}
+
+it("refuses a user's key in a room with the token of a guest or of another user", async () => {
+  const bobId = newUser('bob')
+  await (await open(bobId)).close()
+  ignoreRefusals()
+  for (const access of [{}, { userId: newUser('eve') }]) {
+    const thief = await openUser(edge.url, bobId, 1, withAccess(access))
+    await expect(thief.join(newRoom(), { timeoutMs: 2_000 })).rejects.toThrow()
+    await thief.close()
+  }
+})
+
+it('sends no mail over the link of a removed device that is still in a room', async () => {
+  const [adaId, bobId, name] = [newUser('ada'), newUser('bob'), newRoom()]
+  const [ada, laptop] = [await open(adaId), await open(bobId)]
+  const phone = await open(bobId, 2, await fixedToken(bobId))
+  const [room] = await Promise.all([ada.join(name), phone.join(name)])
+  await expect.poll(() => room.peers.length).toBe(1)
+  const [stolen, received] = [inboxOf(phone), inboxOf(laptop)]
+  ignoreRefusals()
+  await removeDevice(laptop, await deviceOf(phone))
+  await ada.channel('dm').send('secret', { to: { userId: bobId } })
+  expect(stolen).toEqual([])
+  await expect.poll(() => received).toEqual([['secret', adaId]])
+})
+
+it('ends a thief who poses as another device, and that device repairs its prekeys', {
+  tags: ['slow'],
+}, async () => {
+  const [adaId, bobId] = [newUser('ada'), newUser('bob')]
+  const [ada, laptop, phone] = [await open(adaId), await open(bobId), await open(bobId, 2)]
+  const [laptopId, tablet] = [await deviceOf(laptop), await open(bobId, 3)]
+  await laptop.close()
+  const posing = vi.spyOn(Users.prototype, 'deviceId').mockResolvedValue(laptopId)
+  const thief = await open(bobId, 4, await fixedToken(bobId))
+  posing.mockRestore()
+  await removeDevice(tablet, await deviceOf(phone))
+  await expect.poll(() => mailState(thief)).toBe('failed')
+  const received = inboxOf(await open(bobId))
+  await ada.channel('dm').send('secret', { to: { userId: bobId } })
+  await expect.poll(() => received).toEqual([['secret', adaId]])
+})
+
+it('takes its mailbox back from a thief without a reload', async () => {
+  const [adaId, bobId] = [newUser('ada'), newUser('bob')]
+  const [ada, laptop] = [await open(adaId), await open(bobId)]
+  const token = toBase64url(utf8(await createToken(TOKEN_SECRET, { userId: bobId })))
+  const hello = {
+    kind: 'hello',
+    version: WIRE_VERSION,
+    envelopes: 1,
+    bytes: 1,
+    cursor: new Uint8Array(),
+  } as const
+  const thief = new WebSocket(
+    `${edge.url.replace('http', 'ws')}/v1/mailboxes/${laptop.id}?device=${await deviceOf(laptop)}`,
+    mailSubprotocols(hello, `${await passFor(parsePeerId(laptop.id))}.${token}`),
+  )
+  const refusal = new Promise((resolve) => thief.addEventListener('close', ({ reason }) => resolve(reason)))
+  expect(await refusal).toContain('superseded')
+  await expect.poll(() => mailState(laptop)).toBe('open')
+  const received = inboxOf(laptop)
+  await ada.channel('dm').send('secret', { to: { userId: bobId } })
+  await expect.poll(() => received).toEqual([['secret', adaId]])
+})
+
+it('revokes the tokens of a device that a fifth one replaces', async () => {
+  const adaId = newUser('ada')
+  const stolen = await fixedToken(adaId)
+  for (const device of [1, 2, 3, 4]) await (await openUser(edge.url, adaId, device)).close()
+  await openUser(edge.url, adaId, 5, { replace: { device: true } })
+  expect(await codeOf((await openClient(edge.url, stolen)).join(newRoom()))).toBe('not-allowed')
+})
+
+it('lets a restricted token replace an identity only if it says so', async () => {
+  const bobId = newUser('bob')
+  const bob = await openUser(edge.url, bobId, 1, { access: { rooms: ['lobby'] } })
+  const replace = (access: Access) =>
+    openUser(edge.url, bobId, 2, { version: 2, access, replace: { identity: true } })
+  const restrictions: Access[] = [
+    { rooms: ['lobby'] },
+    { documents: [] },
+    { readOnly: ['*'] },
+    { rights: ['join'] },
+    { mayReplaceIdentity: false },
+  ]
+  for (const access of restrictions) expect(await codeOf(replace(access))).toBe('not-allowed')
+  const documents = vi.fn()
+  expect(await codeOf(replaceIdentity(bob, { secret: () => secretOf(bobId, 2), documents }))).toBe(
+    'not-allowed',
+  )
+  expect(documents).not.toHaveBeenCalled()
+  expect((await replace({ rooms: ['lobby'], mayReplaceIdentity: true })).userId).toBe(bobId)
+})
+
+it('shows a token only as much of the directory as it needs', async () => {
+  const bobId = newUser('bob')
+  const bob = await openUser(edge.url, bobId)
+  const lookUp = async (access: Access) => {
+    const users = usersOf(await openClient(edge.url, withAccess(access)))
+    const userId = await users.userIdOf(bob.id)
+    return [
+      userId,
+      await users.find(bobId).then(
+        ({ id }) => id,
+        ({ code }) => code,
+      ),
+    ]
+  }
+  const userId = newUser()
+  expect(await lookUp({ rooms: [], documents: [], rights: ['presence'] })).toEqual([undefined, 'not-allowed'])
+  expect(await lookUp({ rights: ['join', 'send'] })).toEqual([undefined, 'not-allowed'])
+  expect(await lookUp({ userId, rights: ['join'], documents: [] })).toEqual([undefined, bob.id])
+  expect(await lookUp({ userId, rights: ['join'] })).toEqual([bobId, bob.id])
+  expect(await lookUp({ rights: ['mail'] })).toEqual([bobId, bob.id])
+})
+
+it('binds a user to the remembered key, whatever the edge says in a room', async () => {
+  const [adaId, bobId, name] = [newUser('ada'), newUser('bob'), newRoom()]
+  const [first] = [await open(adaId), await open(bobId)]
+  await findUser(first, bobId)
+  await first.close()
+  const realFetch = fetch
+  vi.spyOn(globalThis, 'fetch').mockImplementation(async (url, init) =>
+    String(url).includes(`userId=${bobId}`) ? new Response('', { status: 403 }) : realFetch(url, init),
+  )
+  const [ada, fake] = [await open(adaId), await openClient(edge.url, withAccess({ userId: bobId }))]
+  const [room] = await Promise.all([ada.join(name), fake.join(name)])
+  await expect.poll(() => room.peers.map(({ userId }) => userId)).toEqual([undefined])
+  const [received, stolen, to] = [inboxOf(ada), inboxOf(fake), { userId: bobId }]
+  await expect(ada.channel('dm').send('secret', { to })).rejects.toThrow()
+  expect(await codeOf(ada.channel('dm').request('secret', { to }))).toBe('peer-unreachable')
+  expect(await codeOf(room.channel('dm').send('secret', { to }))).toBe('peer-unreachable')
+  await fake.channel('dm').send('I am Bob', { to: ada.id })
+  await expect.poll(() => received).toEqual([['I am Bob', undefined]])
+  expect(stolen).toEqual([])
+})
+
+it('keeps the outbox when secret() gives a wrong answer', async () => {
+  const [adaId, bobId] = [newUser('ada'), newUser('bob')]
+  const [first, received] = [await open(adaId), inboxOf(await open(bobId))]
+  await findUser(first, bobId)
+  await first.close()
+  const offline = await openUser(edge.url, adaId, 1, withOutage)
+  await codeOf(offline.channel('dm').send('unsent', { to: { userId: bobId }, timeoutMs: 500 }))
+  await expect.poll(() => reportOf(offline).mail?.outbox).toBe(1)
+  // An edge can simply assert this.
+  const closed = closeCodeOf(offline)
+  usersOf(offline).closeIfFatal(new WaypostError('identity-replaced', 'a lie'))
+  await closed
+  for (const version of [7, 8])
+    expect(await codeOf(openUser(edge.url, adaId, 1, { version }))).toBe('identity-conflict')
+  await open(adaId)
+  await expect.poll(() => received).toEqual([['unsent', adaId]])
+})
