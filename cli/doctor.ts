@@ -32,7 +32,7 @@ export const NEEDS_TOKEN = "Put a user's token into WAYPOST_TOKEN, or the edge's
 
 /** Throws a CommandError for the first problem that would prevent peers from connecting. */
 export async function doctor(url: string, venue: Venue = {}): Promise<void> {
-  const base = edgeUrl(url, 'npx waypost doctor https://my-app.example/edge')
+  const base = await findEdge(edgeUrl(url, 'npx waypost doctor https://my-app.example/edge'))
   const { bootstrap, roundTripMs, clockOffMs } = await fetchBootstrap(base)
   say('Edge', `answers in ${roundTripMs} ms, version ${bootstrap.version.software}`)
   say('Clock', clockState(clockOffMs))
@@ -50,6 +50,15 @@ export async function doctor(url: string, venue: Venue = {}): Promise<void> {
     : `The edge is reachable from here, but messages and TURN were not tested.\n${NEEDS_TOKEN}, and run this again.`
   const next = isLocal(base) ? '' : `\nOn another device, open ${new URL('#doctor', base)}`
   process.stdout.write(`\n${verdict}${next}\n`)
+}
+
+/** An application's edge is at /edge, so we look there too if the URL names only an origin. */
+async function findEdge(url: URL): Promise<URL> {
+  if (url.pathname !== '/') return url
+  const mounted = new URL('edge/', url)
+  return (await fetchHealth(url))?.status === undefined && (await fetchHealth(mounted))?.status
+    ? mounted
+    : url
 }
 
 const NATS: Readonly<Record<Nat, string>> = {
@@ -140,7 +149,9 @@ export async function meet(
   try {
     await using alice = await connect(base.href, options)
     await using bob = await connect(base.href, options)
-    const [room] = await Promise.all([alice.join(name), bob.join(name)])
+    // Alice joins last, so that her list of peers contains Bob.
+    await bob.join(name)
+    const room = await alice.join(name)
     const startedAtMs = performance.now()
     await room.channel('hello').send('hello', { to: bob.id, timeoutMs: TIMEOUT_MS })
     const messageMs = Math.round(performance.now() - startedAtMs)

@@ -16,7 +16,7 @@ async function run(): Promise<void> {
   if (name === '--help' || name === '-h') return void process.stdout.write(USAGE)
   const command = Object.hasOwn(COMMANDS, name) ? COMMANDS[name] : undefined
   if (command === undefined) throw new CommandError(`There is no command "${name}".`, USAGE)
-  const runsOnAnyNode = name === 'init' || (args.includes('--help') && name !== 'peer' && name !== 'wrangler')
+  const runsOnAnyNode = name === 'init' || (args.includes('--help') && name !== 'wrangler')
   if (runsOnAnyNode || isNodeRecent()) await command.run(name, args)
   else process.exitCode = await runOnRecentNode()
 }

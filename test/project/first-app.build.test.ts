@@ -51,6 +51,9 @@ it(
     init()
     await withApp(async (url) => {
       await chat(url)
+      expect(run('npx', 'waypost', 'doctor', url), 'it finds the edge at /edge').toContain(
+        'Peers can connect',
+      )
       const dashboard = await newPage()
       await dashboard.goto(`${url}edge/`)
       await dashboard.locator('#room-pill', { hasText: 'Joined' }).waitFor()

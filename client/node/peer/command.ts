@@ -66,8 +66,7 @@ const SUMMARY_MS = 600_000
 
 /** Runs the `waypost peer` command with the given arguments, and resolves to its exit code. */
 export async function runPeerCommand(args: readonly string[]): Promise<number> {
-  const stopped = Promise.withResolvers<void>()
-  for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => stopped.resolve())
+  const stopped = new Promise((resolve) => process.once('SIGINT', resolve).once('SIGTERM', resolve))
   let peer: AlwaysOnPeer
   try {
     const { values, positionals: edges } = parseArgs({ args, options: OPTIONS, allowPositionals: true })
@@ -82,7 +81,7 @@ export async function runPeerCommand(args: readonly string[]): Promise<number> {
     return print(process.stderr, `${message.replace(/^(?:connect|startPeer): /, '')}\n${hint}\n`, 1)
   }
   const stopReports = report(peer)
-  await stopped.promise
+  await stopped
   stopReports()
   await peer.close()
   log('stopped')
