@@ -208,6 +208,8 @@ it('admits the removed phone as a new device once Bob signs in on it again', asy
   await hasStatus(bobPhone, 'Online')
   await goTo(bobPhone, 'Ada')
   await shows(bobPhone, 'Lunch at noon?')
+  await goTo(bobPhone, 'Files')
+  await looksRight(bobPhone, 'files-phone')
   await bobPhone.page.close()
 })
 
@@ -243,6 +245,8 @@ it('resumes a file of 200 MB after an outage and after a reload of the recipient
     expect.poll(progress, { timeout: 200_000, interval: 250 }).toBeGreaterThan(fraction)
   for (const device of [adaLaptop, bobLaptop]) await goTo(device, 'Files')
   await adaLaptop.page.getByLabel('File', { exact: true }).setInputFiles(path)
+  // The phones have closed their pages, but they have the same label as the laptop until they have left the room.
+  await expect.poll(() => adaLaptop.page.getByRole('option').count(), { timeout: 60_000 }).toBe(1)
   await adaLaptop.page.getByLabel('Recipient').selectOption({ label: 'Bob’s computer' })
   await button(adaLaptop, 'Send file').click()
   await button(bobLaptop, 'Accept').click()
