@@ -11,6 +11,7 @@ interface DirectMessage extends Message {
   readonly partner: string
 }
 
+const ATTEMPTS_MAX = 20
 const RECEIPTS = { delivered: 'Delivered', read: 'Delivered', failed: 'Not delivered' }
 
 export function useDirectMessages(waypost: Waypost, me: string) {
@@ -28,13 +29,22 @@ export function useDirectMessages(waypost: Waypost, me: string) {
   })
   useListener(mail, 'receipt', ({ id, state }) => void notes?.set(`${me} ${id}`, RECEIPTS[state]))
 
+  /** Resolves to the message's id. The timeout is short, so that a message that is written offline appears soon. */
+  const post = async (userId: string, text: string, attempt = 1): Promise<string | undefined> => {
+    try {
+      return (await mail?.send(text, { to: { userId }, timeoutMs: 1_500 }))?.id
+    } catch (error) {
+      if (!(error instanceof WaypostError)) throw error
+      // With an id, the message stays in the outbox, even across a reload, and its receipt comes later.
+      if (error.messageId) return error.messageId
+      // Without one, the client was still looking up the user and has sent nothing, so we can safely try again.
+      if (error.code === 'timeout' && attempt < ATTEMPTS_MAX) return post(userId, text, attempt + 1)
+      throw new Error(`“${text}” was not sent: ${error.message}`, { cause: error })
+    }
+  }
   const send = async (userId: string, text: string) => {
     const sentAt = Date.now()
-    // After a timeout the message stays in the outbox, even across a reload, and its receipt comes later.
-    const id = await mail?.send(text, { to: { userId }, timeoutMs: 1_500 }).then(
-      ({ id }) => id,
-      (error) => (error instanceof WaypostError && error.messageId) || Promise.reject(error),
-    )
+    const id = await post(userId, text)
     stored?.set(`${me} ${id}`, { id: `${me} ${id}`, from: me, partner: userId, text, sentAt })
   }
 

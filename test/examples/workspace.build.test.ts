@@ -130,7 +130,10 @@ it('shows the chat history to devices that sign in later, and cursors at the sam
 it("delivers a direct message to each of Bob's devices once, although one is offline, and shows the receipt", async () => {
   await goOffline(bobPhone)
   await goTo(adaLaptop, 'Bob')
+  adaLaptop.network.slowDown({ delayMs: 1_000 }) // Looking Bob up now takes longer than the example's `timeoutMs`.
   await write(adaLaptop, 'Message Bob', 'Lunch at noon?')
+  await shows(adaLaptop, 'Lunch at noon?')
+  adaLaptop.network.recover()
   await goTo(bobLaptop, 'Ada')
   await goTo(adaPhone, 'Bob')
   for (const device of [bobLaptop, adaPhone]) await shows(device, 'Lunch at noon?')
