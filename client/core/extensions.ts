@@ -7,7 +7,7 @@ import type { Contact, MailOptions, MailReceipt, Room, To, Via } from './api.ts'
 import type { Endpoint, FeatureStatus, PeerId } from './base/types.ts'
 import type { SignOutHooks } from './identity/identity.ts'
 import type { Handling, PeerLink } from './link/peer-link.ts'
-import type { ActiveRoom } from './room/active-room.ts'
+import type { Relay } from './link/relay-path.ts'
 import type { DirectExtensions } from './webrtc/direct-path.ts'
 
 /** The extension points of the core. In each client, only one feature may use a given extension point. */
@@ -94,7 +94,7 @@ export interface ClientFeatures {
   hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void
   linkChanged(link: PeerLink): void
   /** Applies `hasOtherKey` to a member's access. This must precede any use of that access. */
-  checkUser(room: ActiveRoom, member: KnownMember): void
+  checkUser(room: Relay, member: KnownMember): void
   membersChanged(): void
   /** Called when the client starts closing. `cause` is set unless the application asked for that. */
   abort(cause?: unknown): void

@@ -93,6 +93,11 @@ it('ends a thief who poses as another device, and that device repairs its prekey
 it('takes its mailbox back from a thief without a reload', async () => {
   const [adaId, bobId] = [newUser('ada'), newUser('bob')]
   const [ada, laptop] = [await open(adaId), await open(bobId)]
+  // A socket that has never sent anything sees its closing so late that it reconnects anyway.
+  const received = inboxOf(laptop)
+  await ada.channel('dm').send('before', { to: { userId: bobId } })
+  await expect.poll(() => [received.length, reportOf(laptop).mail?.inbox]).toEqual([1, 0])
+  received.length = 0
   const token = toBase64url(utf8(await createToken(TOKEN_SECRET, { userId: bobId })))
   const hello = {
     kind: 'hello',
@@ -108,7 +113,6 @@ it('takes its mailbox back from a thief without a reload', async () => {
   const refusal = new Promise((resolve) => thief.addEventListener('close', ({ reason }) => resolve(reason)))
   expect(await refusal).toContain('superseded')
   await expect.poll(() => mailState(laptop)).toBe('open')
-  const received = inboxOf(laptop)
   await ada.channel('dm').send('secret', { to: { userId: bobId } })
   await expect.poll(() => received).toEqual([['secret', adaId]])
 })

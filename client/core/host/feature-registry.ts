@@ -19,7 +19,7 @@ import type { Identity } from '../identity/identity.ts'
 import { memoryStorage } from '../identity/memory-storage.ts'
 import { storageBelow } from '../identity/storage.ts'
 import type { Handling, PeerLink } from '../link/peer-link.ts'
-import type { ActiveRoom } from '../room/active-room.ts'
+import type { Relay } from '../link/relay-path.ts'
 import { BLOCKED } from '../room/blocked-peers.ts'
 import { edgeAccess, edgeDirectory } from './edge-directory.ts'
 import type { FeatureHost, RoomControl } from './feature-host.ts'
@@ -253,7 +253,7 @@ class FeatureRegistry implements ClientFeatures {
     return Object.fromEntries(entries.filter(([, status]) => status !== undefined))
   }
 
-  checkUser(room: ActiveRoom, member: KnownMember): void {
+  checkUser(room: Relay, member: KnownMember): void {
     const { access, id, connectionId } = member
     const named = access?.userId ?? access?.unconfirmedUserId
     const userId = this.extensions.hasOtherKey?.(named, id) ? undefined : named
@@ -261,7 +261,7 @@ class FeatureRegistry implements ClientFeatures {
     // The roster and the view detect changes by comparing `user`, so it must differ too.
     const user = JSON.stringify({ userId, claims: access.claims })
     member.access = { ...access, userId, unconfirmedUserId: named, user }
-    room.connection.machine.roster.access.set(connectionId, member.access)
+    room.machine.roster.access.set(connectionId, member.access)
     this.#client.views.get(room.name)?.pathChanged(connectionId)
   }
 
@@ -312,7 +312,7 @@ function clientControl(client: WaypostClient): FeatureHost['client'] {
     hasOtherKey: (userId, id) => client.features?.extensions.hasOtherKey?.(userId, id) === true,
     checkUsers: () => {
       for (const room of client.rooms.values())
-        for (const member of room.members) client.features?.checkUser(room, member)
+        for (const member of room.members) client.features?.checkUser(room.connection, member)
     },
     setUserId: (userId) => void Object.assign(client.api, { userId }),
     emit: (event, change) => void client.listeners.emit(event, change),

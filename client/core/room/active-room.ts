@@ -16,7 +16,7 @@ import type { BroadcastOwner } from './broadcasts.ts'
 import { RoomConnection, type RoomListener, wrongPasswordError } from './room-connection.ts'
 
 export interface RoomOwner extends BroadcastOwner {
-  readonly features: { checkUser(room: ActiveRoom, member: KnownMember): void } | undefined
+  readonly features: { checkUser(room: RoomConnection, member: KnownMember): void } | undefined
   readonly streams: { closeRoom(room: string): Promise<void> } | undefined
   /**
    * Called when we start leaving. From then on, joining the same name creates a new room. `leaving` resolves when our last messages have
@@ -206,7 +206,7 @@ export class ActiveRoom {
         else for (const member of this.members) this.#view?.reachChanged(member) // The socket closed while the roster was loading.
       },
       arrived: (member, hello) => {
-        this.#owner.features?.checkUser(this, member)
+        this.#owner.features?.checkUser(this.connection, member)
         const link = links.arrived(this.connection, member, !this.isHidden)
         if (hello !== undefined) link.relayed(this.connection, hello)
         this.#view?.arrived(member)
@@ -219,7 +219,7 @@ export class ActiveRoom {
         this.#view?.departed(member, departure)
       },
       described: (member) => {
-        this.#owner.features?.checkUser(this, member)
+        this.#owner.features?.checkUser(this.connection, member)
         this.#view?.described(member)
       },
       returned: (member) => {
