@@ -3,12 +3,13 @@
 // This file adds the hooks of the optional features to those of the core. Each one imports its feature when it is first used, so a page
 // downloads only the features that it needs.
 
+import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted, sleep } from '../protocol/core/base/promises.ts'
 import type { Agreement, AgreementOptions, openAgreement } from './agreement/index.ts'
-import { connect } from './connect.ts'
-import type { ConnectOptions, Waypost, WaypostError } from './core/api.ts'
+import type { ConnectOptions, Waypost } from './core/api.ts'
 import { loadFailed } from './core/base/lazy-code.ts'
 import type { DocumentOptions, ListedDocument, Member, SharedDocument } from './documents/index.ts'
+import { connect, identities } from './index.ts'
 import {
   type Follow,
   type HandleStatus,
@@ -18,6 +19,7 @@ import {
   useHandle,
   useList,
   useSelected,
+  useStatus,
 } from './react/index.ts'
 import type { Topic, TopicOptions } from './topics/index.ts'
 import type { Device } from './users/api.ts'
@@ -56,6 +58,7 @@ const CLIENTS: Kind<true, string | readonly string[], ConnectOptions, Waypost, u
  * user who is signed in. A new `identity` creates a new client. Call it once, near the root of your app, and pass the client down.
  *
  * `state` is `closed` after a sign-out in any tab, or once this device has been removed. `useStatus` tells whether the client is online.
+ * Use the `signOut` of the status, which also works when there is no open client.
  *
  * @example
  * const [waypost, { error }] = useWaypost('/edge', { token: () => fetch('/api/token'), identity: user.id })
@@ -63,8 +66,17 @@ const CLIENTS: Kind<true, string | readonly string[], ConnectOptions, Waypost, u
 export function useWaypost(
   edge: string | readonly string[] | undefined,
   options?: ConnectOptions,
-): [Waypost | undefined, HandleStatus] {
-  return useHandle(CLIENTS, true, edge, options)
+): [Waypost | undefined, HandleStatus & Pick<Waypost, 'signOut'>] {
+  const [waypost, status] = useHandle(CLIENTS, true, edge, options)
+  const signOut: Waypost['signOut'] = async (how) => {
+    if (waypost !== undefined) return waypost.signOut(how)
+    const name = typeof options?.identity === 'string' ? options.identity : options?.identity?.name
+    if (edge === undefined || name === undefined || status.error?.code === 'signed-out') return
+    // A removed device can never send its work, so there is nothing to wait for.
+    if (how?.discardUnsent || status.error?.code === 'device-removed') return identities.forget(name)
+    throw new WaypostError('unsent-work', 'the client is not open, so it cannot check for unsent work')
+  }
+  return [waypost, { ...status, signOut }]
 }
 
 const loadDocuments = () => import('./documents/index.ts').catch(loadFailed)
@@ -151,14 +163,15 @@ const followDevices: Follow<Waypost, Device> = async (waypost, show, signal) => 
 }
 
 /**
- * Lists the user's devices. The list is undefined while it loads, and is then reloaded every 15 seconds.
+ * Lists the user's devices. The list is undefined while it loads, and is then reloaded every 15 seconds, and after an outage.
  *
  * @example
  * const [devices, { refresh }] = useDevices(waypost)
  * const remove = (id: string) => removeDevice(waypost, id).then(refresh)
  */
 export function useDevices(waypost: Pending<Waypost>): [readonly Device[] | undefined, ListStatus] {
-  return useList(waypost, followDevices)
+  const [isOnline] = useStatus(waypost, ({ online }) => online)
+  return useList(waypost, followDevices, isOnline)
 }
 
 const TOPICS: Kind<Waypost, string, TopicOptions<unknown>, Topic, Pick<Topic, 'size'>> = {

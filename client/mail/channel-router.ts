@@ -291,6 +291,8 @@ class ChannelRouter implements MessageRouter {
   receive({ from, id, data, via, handling }: LinkedMessage, deliver: (handling: Handling) => void): void {
     this.#receiving = this.#receiving.then(async () => {
       await this.#host.allOpen
+      // The room has named the sender's user, but only a lookup stores it, which lets us reply while we are offline.
+      if (from.userId !== undefined) void this.#mail?.users.recipientOf(from.id as PeerId)
       const [observed, handled] = observeHandling(handling)
       const message = { from: from.id as PeerId, userId: from.userId, id: toBase64url(id), data, via }
       if (this.#mail === undefined || (await this.#mail.isNew(message, handled))) return deliver(observed)

@@ -162,6 +162,7 @@ export type Follow<Parent, Item> = (
 export function useList<Parent, Item>(
   pending: Pending<Parent>,
   follow: Follow<Parent, Item>,
+  isOnline?: boolean,
 ): [readonly Item[] | undefined, ListStatus] {
   const [parent, parentError] = useResolved(pending)
   const [attempt, setAttempt] = useState(0)
@@ -185,5 +186,7 @@ export function useList<Parent, Item>(
     return () => unmounted.abort()
   }, [parent, follow, attempt])
   const { list, error = parentError } = result !== undefined && result.of === parent ? result : {}
+  // biome-ignore lint/correctness/useExhaustiveDependencies: only the end of an outage cuts the backoff short
+  useEffect(() => void (isOnline && error && refresh()), [isOnline])
   return [list, { error, refresh }]
 }

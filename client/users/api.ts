@@ -78,12 +78,12 @@ export async function listDevices(waypost: Waypost): Promise<Device[]> {
  * for (const { id, isCurrent } of await listDevices(waypost)) if (!isCurrent) await removeDevice(waypost, id)
  */
 export async function removeDevice(waypost: Waypost, deviceId: string): Promise<void> {
-  const { client } = persistentHost(waypost, 'removeDevice')
+  persistentHost(waypost, 'removeDevice')
   parsePeerId(deviceId) // Throws if the id is malformed.
   const users = usersOf(waypost)
   const wasListed = await users.removeDevice(deviceId)
   if (deviceId === (await users.deviceId()))
-    await client.close(identityError('device-removed', 'this device has been removed'))
+    await users.close(identityError('device-removed', 'this device has been removed'))
   else if (!wasListed)
     throw new WaypostError('not-found', 'there is no such device', {
       hint: 'Pass an `id` from `listDevices()`.',

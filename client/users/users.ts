@@ -128,7 +128,14 @@ export class Users {
 
   /** Closes the client if this error means that the edge will no longer admit its identity or device. */
   closeIfFatal(error: unknown): void {
-    if (isFatal(error) && !this.#isRemovingSelf) void this.#host.client.close(error)
+    if (isFatal(error) && !this.#isRemovingSelf) void this.close(error)
+  }
+
+  /** Closes the client. A removal is stored, so that the device does not open the user's data again while it is offline. */
+  close(error: WaypostError): Promise<void> {
+    if (error.code === 'device-removed')
+      this.#write({ removed: true }).catch(this.#host.reportFailure('storing the removal'))
+    return this.#host.client.close(error)
   }
 
   /** Resolves to a user's current identity. With `isFresh`, the answer comes from the edge, and never from the cache or the storage. */
@@ -159,6 +166,7 @@ export class Users {
   async #start(): Promise<void> {
     const { client, edges } = this.#host
     checkOptions('connect: replace', client.replace, ['identity', 'device', 'note'])
+    if (await this.#read('removed')) throw identityError('device-removed', 'this device has been removed')
     for (const [, bytes] of await this.#host.storage.list('userId/'))
       this.#see(JSON.parse(new TextDecoder().decode(bytes)))
     const stored = await this.#read<Enrolment>('enrolment')

@@ -2,7 +2,6 @@
 // user in and connects, workspace.tsx lays out the page, and each view has its own file.
 import { StrictMode, useState } from 'react'
 import { createRoot } from 'react-dom/client'
-import { identities } from 'waypost'
 import { useWaypost } from 'waypost/react'
 import { type Login, TEAM } from './team.ts'
 import { Avatar, api, Problem, useAction } from './ui.tsx'
@@ -28,7 +27,7 @@ function App() {
 function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void }) {
   // A refused token does not close the client, because it may concern only one room. From our server, 401 means that the login has ended.
   const [hasLoginEnded, setLoginEnded] = useState(false)
-  const [waypost, { state, error, retry }] = useWaypost('/edge', {
+  const [waypost, { state, error, retry, signOut: deleteData }] = useWaypost('/edge', {
     token: async () => {
       const response = await fetch('/api/token')
       setLoginEnded(response.status === 401)
@@ -37,7 +36,7 @@ function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void })
     identity: { name: login.userId, secret: () => fetch('/api/identity-secret') },
   })
   const [signOut, signingOut] = useAction(async (discardUnsent: boolean) => {
-    await waypost?.signOut({ discardUnsent })
+    await deleteData({ discardUnsent })
     await api('POST', '/api/logout')
     onSignedOut()
   })
@@ -45,7 +44,7 @@ function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void })
   const [signInAgain, signingIn] = useAction(async () => {
     if (!isRemoved) return onSignedOut()
     // The edge never admits a removed device again. Without its data, this browser counts as a new device.
-    await identities.forget(login.userId)
+    await deleteData()
     // A device that was away during its removal hears of it only after the user has signed in again.
     if ((await fetch('/api/token')).ok) retry()
     else onSignedOut()

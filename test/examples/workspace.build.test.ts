@@ -199,15 +199,13 @@ it("removes Bob's phone, which can then neither connect nor get a token", async 
   await expect.poll(() => bobLaptop.page.getByRole('listitem').count()).toBe(1)
   expect(await bobPhone.page.evaluate(async () => (await fetch('/api/token')).status)).toBe(401)
   await bobPhone.page.reload()
-  await shows(bobPhone, 'You are signed out')
+  await shows(bobPhone, 'This device has been removed')
   await button(bobPhone, 'Sign in again').click()
   await looksRight(bobPhone, 'sign-in-phone')
 })
 
 it('admits the removed phone as a new device once Bob signs in on it again', async () => {
   await button(bobPhone, 'Continue as Bob').click()
-  await shows(bobPhone, 'This device has been removed')
-  await button(bobPhone, 'Sign in again').click()
   await hasStatus(bobPhone, 'Online')
   await goTo(bobPhone, 'Ada')
   await shows(bobPhone, 'Lunch at noon?')

@@ -11,7 +11,7 @@ import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
 import { CLOSED, withAccess } from '../support/tokens.ts'
-import { newUser, openUser } from '../support/users.ts'
+import { newUser, openUser, withOutage } from '../support/users.ts'
 
 let edge: LocalEdge
 
@@ -89,6 +89,19 @@ it.for(['relay', 'mailbox'])(
       .toEqual(['delivered', 'read'].map((state) => ({ ...receipt, state })))
   },
 )
+
+it('an offline reply is queued for a user whose message came through a room', async () => {
+  const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
+  await meet(ada, bob)
+  expect((await ada.dm.send('Hi', { to: bob.user })).via).toBe('relay')
+  await expect.poll(() => hostOf(bob.waypost, 'users').storage.list('userId/')).toHaveLength(1)
+  await bob.waypost.close()
+  const offline = await openUser(edge.url, bob.user.userId, 1, withOutage)
+  expect(await codeOf(offline.channel('dm').send('Hello', { to: ada.user, timeoutMs: 500 }))).toBe('timeout')
+  await offline.close()
+  await open(bob.user.userId)
+  await expect.poll(ada.texts).toEqual(['Hello'])
+})
 
 it('a message to one tab gets receipts, and so does one whose send() has timed out', async () => {
   const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])

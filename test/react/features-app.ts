@@ -71,7 +71,19 @@ function Account({ edge, name = '' }: Props) {
   return button(`${state} ${error?.code}`, () => waypost?.signOut())
 }
 
-const COMPONENTS = { Notes, News, Owner, Failing, Account }
+/** A user of a closed edge. */
+function Devices({ edge, name = '' }: Props) {
+  const [waypost, { state, error, signOut, retry }] = hooks.useWaypost(edge, {
+    token: () => fetch('/token'),
+    identity: { name, secret: () => fetch('/secret') },
+  })
+  const [isOnline] = hooks.useStatus(waypost, ({ online }) => online)
+  const [devices, list] = hooks.useDevices(waypost)
+  const text = waypost ? `${isOnline} ${list.error ? 'failed' : devices?.length}` : `${state} ${error?.code}`
+  return button(text, () => signOut().then(retry))
+}
+
+const COMPONENTS = { Notes, News, Owner, Failing, Account, Devices }
 
 /** Renders a component `count` times. */
 export function render(component: keyof typeof COMPONENTS, props: Props, count = 1): void {

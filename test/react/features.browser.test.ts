@@ -1,14 +1,17 @@
 // Tests the hooks of the optional features in Chromium, with React's StrictMode enabled. test/examples/workspace.build.test.ts covers mail,
 // files, members and the lists of documents and devices.
 
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
-import { createIdentitySecret } from '../../client/token.ts'
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { createIdentitySecret, createToken } from '../../client/token.ts'
 import { openTopic } from '../../client/topics/index.ts'
+import { listDevices, removeDevice } from '../../client/users/api.ts'
 import { bundleClient } from '../../scripts/client-bundle.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { pageScript } from '../support/page-script.ts'
+import { CLOSED, TOKEN_SECRET } from '../support/tokens.ts'
+import { newUser, openUser, secretOf } from '../support/users.ts'
 
 describe('a component', { tags: ['slow'] }, () => {
   let edge: LocalEdge
@@ -25,11 +28,11 @@ describe('a component', { tags: ['slow'] }, () => {
   afterEach(() => browser?.closePages())
   afterAll(() => browser?.close().then(() => edge.stop()))
 
-  async function open() {
+  async function open(url = edge.url) {
     const page = await browser.page()
     await page.addScriptTag({ content: script })
     const render = (component: string, name?: string, count = 1) =>
-      page.evaluate(`app.render('${component}', ${JSON.stringify({ edge: edge.url, name })}, ${count})`)
+      page.evaluate(`app.render('${component}', ${JSON.stringify({ edge: url, name })}, ${count})`)
     const shows = (...texts: string[]) =>
       expect.poll(() => page.locator('button').allTextContents()).toEqual(texts)
     return { page, render, shows }
@@ -96,6 +99,36 @@ describe('a component', { tags: ['slow'] }, () => {
     await expect.poll(async () => (await page.evaluate('waypost?.id')) ?? ada).not.toBe(ada)
     await page.click('button')
     await shows('closed signed-out')
+  })
+
+  it('reloads the devices after an outage, and signs a removed device out and in again', async () => {
+    const closed = await LocalEdge.start({ vars: CLOSED })
+    onTestFinished(() => closed.stop())
+    const userId = newUser('ada')
+    const laptop = await openUser(closed.url, userId)
+    const { page, render, shows } = await open(closed.url)
+    await page.route('**/token', async (route) =>
+      route.fulfill({ body: await createToken(TOKEN_SECRET, { userId }) }),
+    )
+    await page.route('**/secret', async (route) => route.fulfill({ body: await secretOf(userId) }))
+    // The hook does not retry a refusal, so only the end of the outage can load the list.
+    await page.route(/v1\/devices/, (route) => route.fulfill({ status: 403, json: {} }))
+    await render('Devices', userId)
+    await shows('true failed')
+    await page.context().setOffline(true)
+    await shows('false failed')
+    await page.unroute(/v1\/devices/)
+    await page.context().setOffline(false)
+    await shows('true 2')
+
+    await removeDevice(laptop, (await listDevices(laptop)).find(({ isCurrent }) => !isCurrent)?.id ?? '')
+    await shows('closed device-removed')
+    await render('Devices', userId, 0)
+    await shows()
+    await render('Devices', userId)
+    await shows('closed device-removed')
+    await page.click('button')
+    await shows('true 2')
   })
 })
 

@@ -13,7 +13,7 @@ import { LocalEdge } from '../support/local-edge.ts'
 import { passFor } from '../support/passes.ts'
 import { reportOf } from '../support/report.ts'
 import { CLOSED, TOKEN_SECRET } from '../support/tokens.ts'
-import { deviceDirectory, newUser, openUser } from '../support/users.ts'
+import { deviceDirectory, newUser, openUser, withOutage } from '../support/users.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {
@@ -64,8 +64,19 @@ it('closes all tabs of a removed device, keeps refusing it, and delivers mail to
   await expect.poll(() => received).toEqual(['before', 'after'])
 
   await withMailbox(adaId, 3) // This device takes over the slot.
-  expect((await closing(await openUser(edge.url, adaId, 1)))?.code).toBe('device-removed')
+  expect(await codeOf(openUser(edge.url, adaId, 1))).toBe('device-removed')
   expect(await codeOf(removeDevice(laptop, phoneId))).toBe('not-found')
+})
+
+it('refuses a device that was away during its removal, which then stays closed while it is offline', async () => {
+  const adaId = newUser('ada')
+  const [phone, laptop] = [await openUser(edge.url, adaId, 1), await openUser(edge.url, adaId, 2)]
+  const phoneId = await deviceOf(phone)
+  await phone.close()
+  await removeDevice(laptop, phoneId)
+  await withMailbox(adaId, 3) // This device takes over the slot.
+  expect((await closing(await openUser(edge.url, adaId, 1)))?.code).toBe('device-removed')
+  expect(await codeOf(openUser(edge.url, adaId, 1, withOutage))).toBe('device-removed')
 })
 
 it('deletes the mail of a removed device, and stores no more for it', async () => {

@@ -9,7 +9,7 @@ export const IDENTITY_HINTS: Readonly<Record<IdentityCode, string>> = {
   'identity-locked': 'Pass the passphrase: `identity: { name, passphrase }`.',
   'identity-damaged': 'Restore a backup with `identities.import`.',
   'secret-failed': 'Check `identity.secret`.',
-  'device-removed': 'Call `signOut()`, and connect again.',
+  'device-removed': 'Call `signOut()` or `identities.forget(name)`, and connect again.',
   'too-many-devices': 'Remove a device, or connect with `replace: { device: true }`.',
   'user-unknown': 'The user must connect with an `identity` once.',
   'wrong-passphrase': 'Ask the user for the passphrase again.',
