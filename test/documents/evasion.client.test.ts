@@ -109,7 +109,9 @@ it('does not report an invitation as cancelled if a join overtakes the cancellat
 })
 
 it('an admin with a read-only token can remove nobody, but can still replace its identity', async () => {
-  const { ada, mallory, spec } = await setUp('admin', { access: { readOnly: ['*'] } })
+  const { ada, mallory, spec } = await setUp('admin', {
+    access: { readOnly: ['*'], mayReplaceIdentity: true },
+  })
   const copy = await openDocument(mallory, spec.url)
   await synced(copy)
   expect(await codeOf(copy.members.remove(ada.id))).toBe('not-allowed')

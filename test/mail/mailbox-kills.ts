@@ -40,6 +40,11 @@ const LULL_MS = 600
 const STATS_MS_MAX = 20_000
 /** One in every KILLS_AT_START kills happens while the edge is starting. */
 const KILLS_AT_START = 8
+/**
+ * The most interesting fault falls between the storing of an envelope and the response. A few faults can all miss that moment by chance,
+ * so a run continues for up to this many kills until one has hit it.
+ */
+const EXTRA_KILLS_MAX = 30
 
 export async function killAgainAndAgain({ kills, cutsPerKill, seed, print }: KillTerms): Promise<KillReport> {
   const random = seeded(seed)
@@ -49,7 +54,7 @@ export async function killAgainAndAgain({ kills, cutsPerKill, seed, print }: Kil
     const way = overNetwork(cutsPerKill > 0 ? proxy.url : edge.url)
     const traffic = await Traffic.begin({ way, senders: SENDERS, owners: OWNERS, seed, pauseMs: PAUSE_MS })
     const { ledger } = traffic
-    let [envelopesOnDisk, cuts] = [0, 0]
+    let [envelopesOnDisk, cuts, kill] = [0, 0, 0]
     const look = () => {
       const { envelopes, faults } = readMailboxFiles(edge.objects)
       ledger.faults.push(...faults)
@@ -57,7 +62,8 @@ export async function killAgainAndAgain({ kills, cutsPerKill, seed, print }: Kil
       envelopesOnDisk += envelopes.size
       return envelopes
     }
-    for (let kill = 1; kill <= kills; kill++) {
+    while (kill < kills + (ledger.counts.answeredKnown === 0 ? EXTRA_KILLS_MAX : 0)) {
+      kill++
       for (let cut = 0; cut < cutsPerKill; cut++, cuts++) {
         await calm(ledger, random)
         proxy.cutMidway()
@@ -91,7 +97,7 @@ export async function killAgainAndAgain({ kills, cutsPerKill, seed, print }: Kil
     for (const id of left.keys())
       if (ledger.envelopes.get(id)?.taken !== true)
         ledger.fault(`${id} is still on disk after everything was acknowledged`)
-    return { faults: ledger.faults, counts: { kills, cuts, ...ledger.counts, envelopesOnDisk } }
+    return { faults: ledger.faults, counts: { kills: kill, cuts, ...ledger.counts, envelopesOnDisk } }
   } finally {
     await proxy.close()
     await edge.stop()
