@@ -1,9 +1,10 @@
 // Sends the edge periodic reports, which provide the data for the dashboard and the health API. In each room, the client reports its
-// links to that room's members. In each period, one of these reports also carries the client's message counts, offline time and errors.
-// The edge sets the period.
+// links to that room's members. In each period, one of these reports also carries the client's message counts, offline time, errors and
+// trace spans. The edge sets the period.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { type PeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
 import {
   type ClientCountName,
   type ClientCounts,
@@ -11,9 +12,11 @@ import {
   encodeReport,
   pairRank,
   type ReportedLink,
+  TRAFFIC_COUNTS,
 } from '../../protocol/monitoring/client-report.ts'
 import { REPORT_LINKS_MAX, REPORT_SILENT_PERIODS } from '../../protocol/monitoring/limits.ts'
 import { type Endpoint, type FeatureHost, hostOf, type RoomLink, type Waypost } from '../core/index.ts'
+import { MessageTraces } from './message-traces.ts'
 
 /** Reports are jittered by up to this fraction of the period, so that clients that joined together do not report together. */
 const REPORT_SPREAD = 0.25
@@ -30,6 +33,7 @@ class ClientCounters {
   #counts: ClientCounts = {}
   #sinceMs = performance.now()
   #offlineSinceMs: number | undefined
+  #traffic: ClientCounts = {}
 
   constructor(host: FeatureHost) {
     this.#host = host
@@ -45,6 +49,9 @@ class ClientCounters {
   take(): ClientCounts {
     this.#add('watchedMs', performance.now() - this.#sinceMs)
     for (const code of COUNTED_ERRORS) this.#add(code, errors[code] ?? 0)
+    const traffic = this.#host.links.activity
+    for (const name of TRAFFIC_COUNTS) this.#add(name, traffic[name] - (this.#traffic[name] ?? 0))
+    this.#traffic = traffic
     const counts = this.#counts
     errors = {}
     this.#counts = {}
@@ -98,7 +105,8 @@ export function openReports(waypost: Waypost): void {
     ;(timer as { unref?: () => void }).unref?.()
   }
   const schedule = async (periods: number, periodMsMax = Number.POSITIVE_INFINITY) => {
-    const reportEveryMs = (await host.edge.info())?.reportEveryMs ?? 0
+    const { reportEveryMs = 0, traceSample = 0 } = (await host.edge.info()) ?? {}
+    reports.traces.sample = traceSample
     if (reportEveryMs === 0 || host.signal.aborted) return
     wait(Math.min(reportEveryMs, periodMsMax) * periods, () => {
       reports.send()
@@ -117,6 +125,7 @@ export function openReports(waypost: Waypost): void {
 }
 
 class Reports {
+  readonly traces = new MessageTraces()
   readonly #host: FeatureHost
   readonly #counters: ClientCounters
   #period = 0
@@ -125,19 +134,22 @@ class Reports {
   constructor(host: FeatureHost) {
     this.#host = host
     this.#counters = new ClientCounters(host)
+    host.extend({ traceMessage: this.traces.trace })
   }
 
   /** Sends one report to each room. Only the first report includes the message counts and the client's own counters. */
   send(): void {
     const { links, suite } = this.#host
-    const rooms = [...links.rooms].sort((a, b) => (a.name < b.name ? -1 : 1))
+    // The groups of topic meshes come last, so that the application's rooms report all their links.
+    const keyOf = (name: string) => `${Number(name.startsWith(GROUP_PREFIX))}${name}`
+    const rooms = [...links.rooms].sort((a, b) => (keyOf(a.name) < keyOf(b.name) ? -1 : 1))
     if (rooms.length === 0) return
     const { delivered, failed } = links.activity
     let messages = { delivered: delivered - this.#reported.delivered, failed: failed - this.#reported.failed }
     this.#reported = { delivered, failed }
     const isSilentPeriod = this.#period++ % REPORT_SILENT_PERIODS !== 0
     const native = Object.values(suite.status).every((backend) => backend === 'native')
-    // Both ends of a link report it in the same room, which is their first shared room in alphabetical order.
+    // Both ends of a link report it in the same room, which is their first shared room in this order.
     const known = new Set<PeerId>()
     let isFirst = true
     for (const room of rooms) {
@@ -145,7 +157,7 @@ class Reports {
       for (const { peer } of room.links) known.add(peer)
       const isEmpty = reported.length === 0 && messages.delivered + messages.failed === 0
       if (isEmpty && isSilentPeriod) continue
-      const own = isFirst && { counts: this.#counters.take() }
+      const own = isFirst && { counts: this.#counters.take(), spans: this.traces.take() }
       room.sendToEdge(encodeReport({ native, ...messages, ...own, links: reported }))
       isFirst = false
       messages = { delivered: 0, failed: 0 }
@@ -160,10 +172,6 @@ class Reports {
       .map((link) => ({ rank: pairRank(self.bytes, parsePeerId(link.peer)), link }))
       .sort((a, b) => a.rank - b.rank)
       .slice(0, REPORT_LINKS_MAX)
-      .map(({ link: { address, via, roundTripMs } }) => ({
-        address,
-        direct: via === 'direct',
-        roundTripMs,
-      }))
+      .map(({ link }) => ({ ...link, direct: link.via === 'direct' }))
   }
 }

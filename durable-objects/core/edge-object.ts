@@ -3,12 +3,13 @@
 
 import { DurableObject } from 'cloudflare:workers'
 import { VERSION } from '../../protocol/core/base/version.ts'
-import { exportRequest } from '../../protocol/core/edge/trace/otlp.ts'
+import { exportRequest, type Span } from '../../protocol/core/edge/trace/otlp.ts'
 import { newSpanId, parseTraceparent, TRACE_HEADER } from '../../protocol/core/edge/trace/trace-context.ts'
 import type { ObjectFeature, ObjectPart } from './feature.ts'
 
 /** The deployment's tracing settings, which the Worker has already validated. */
 export interface TraceSettings {
+  readonly TRACE_SAMPLE?: string | number
   readonly TRACE_COLLECTOR?: string
   readonly TRACE_HEADERS?: string
 }
@@ -25,8 +26,7 @@ export function tracedFetch(
   answer: () => Response | Promise<Response>,
 ): Response | Promise<Response> {
   const parent = parseTraceparent(request.headers.get(TRACE_HEADER))
-  const collector = settings.TRACE_COLLECTOR ?? ''
-  if (parent?.sampled !== true || collector === '') return answer()
+  if (parent?.sampled !== true || !settings.TRACE_COLLECTOR) return answer()
   const beganAtMs = Date.now()
   const traced = (response: Response) => {
     const span = {
@@ -40,13 +40,24 @@ export function tracedFetch(
       failed: false,
       attributes: { 'http.response.status_code': response.status },
     } as const
-    const service = { 'service.name': 'waypost', 'service.version': VERSION }
-    ctx.waitUntil(post(collector, settings.TRACE_HEADERS, JSON.stringify(exportRequest(service, [span]))))
+    exportSpans(ctx, settings, 'waypost', [span])
     return response
   }
   // A synchronous handler stays synchronous, so that sockets are accepted in arrival order.
   const answered = answer()
   return answered instanceof Promise ? answered.then(traced) : traced(answered)
+}
+
+/** Sends spans to the collector, if there is one. `name` is the service under which the collector lists them. */
+export function exportSpans(
+  ctx: DurableObjectState,
+  settings: TraceSettings,
+  name: string,
+  spans: Span[],
+): void {
+  const { TRACE_COLLECTOR: collector, TRACE_HEADERS: headers } = settings
+  const service = { 'service.name': name, 'service.version': VERSION }
+  if (collector) ctx.waitUntil(post(collector, headers, JSON.stringify(exportRequest(service, spans))))
 }
 
 export class EdgeObject<Settings> extends DurableObject<Settings> {

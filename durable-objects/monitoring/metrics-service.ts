@@ -119,7 +119,7 @@ export class MetricsService implements SourceService, MetricsApi {
   }
 
   peer(network: string, id: string) {
-    return findPeer(this.#rooms(network, Date.now()), id)
+    return findPeer(this.#rooms(network, Date.now()), id, Date.now())
   }
 
   largest(kind: SourceKind, network: string, limit: number) {

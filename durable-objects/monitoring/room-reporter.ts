@@ -5,12 +5,17 @@
 // copies of the room's state, so each copy has a version.
 
 import type { DropReason } from '../../protocol/core/base/drops.ts'
+import { toHex } from '../../protocol/core/base/encoding.ts'
 import { addMetric, type SourceState } from '../../protocol/core/edge/metrics.ts'
+import type { Span } from '../../protocol/core/edge/trace/otlp.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
 import type { RoomEffect } from '../../protocol/core/room/server/machine.ts'
 import type { Member } from '../../protocol/core/room/server/member.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
-import { tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
+import { type ReportedSpan, tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
 import { type MemberState, RoomMonitor, type RoomState } from '../../protocol/monitoring/room-monitor.ts'
+import { exportSpans, type TraceSettings } from '../core/edge-object.ts'
 import type { ObservedRoom, RoomObserver } from '../core/feature.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 
@@ -48,7 +53,7 @@ export class RoomReporter implements RoomObserver {
     const source = { kind: 'room', network, name: (ctx.id.name ?? '').slice(network.length + 1) } as const
     this.#room = room
     this.#reporter = new MetricsReporter(env as MetricsEnv, source, () => this.#report())
-    this.#monitor = new RoomMonitor(this.#reporter.everyMs)
+    this.#monitor = new RoomMonitor(this.#reporter.everyMs, source.name.startsWith(GROUP_PREFIX))
     for (const member of room.members()) this.#restore(member)
     if (room.hasClosedStale()) this.#reporter.changed(undefined)
   }
@@ -68,6 +73,10 @@ export class RoomReporter implements RoomObserver {
     const region = this.#room.regionOf(from) || 'unknown'
     if (!this.#monitor.receive(from.address, region, report, nowMs)) return 'rate-limited'
     this.#save(from)
+    const settings = this.#room.env as TraceSettings
+    const spans = report.spans?.map((span) => spanOf(span, from, nowMs))
+    if (spans && Number(settings.TRACE_SAMPLE) > 0)
+      exportSpans(this.#room.ctx, settings, 'waypost-client', spans)
     return undefined
   }
 
@@ -82,7 +91,7 @@ export class RoomReporter implements RoomObserver {
       if (effect.kind === 'remove') {
         // If this member's close event woke the room, the constructor did not see the member, so restore it now.
         this.#restore(effect.member)
-        this.#monitor.members.delete(effect.member.address)
+        this.#monitor.removed(effect.member, ['lost', 'vanished'].includes(effect.reason), nowMs)
       }
       // A member that resumes has a new socket, which has no note yet.
       if (effect.kind === 'accept') this.#save(effect.member)
@@ -111,7 +120,8 @@ export class RoomReporter implements RoomObserver {
   #report(): SourceState {
     const members = [...this.#room.members()].map((member) => {
       const { address, peer, joinedAtMs } = member
-      return { address, peer, joinedAtMs, region: this.#room.regionOf(member) }
+      const { userId } = JSON.parse(this.#room.leaseOf(member)?.user ?? '{}')
+      return { address, peer, joinedAtMs, userId, region: this.#room.regionOf(member) }
     })
     const report = this.#monitor.report(members, Date.now())
     this.#save()
@@ -136,5 +146,26 @@ export class RoomReporter implements RoomObserver {
     if (member !== undefined && member !== first) write(member)
     if (first !== undefined) write(first, { room: this.#monitor.state, version: ++this.#version })
     this.#savedAtMs = Date.now()
+  }
+}
+
+/** The sender's span takes its id from the message's id, so that the receivers can name it as their parent. */
+function spanOf(span: ReportedSpan, { peer }: Member, nowMs: number): Span {
+  const { id, isSender, failed, agoMs } = span
+  const senderSpanId = toHex(id.subarray(0, 8))
+  return {
+    traceId: toHex(id),
+    spanId: isSender ? senderSpanId : toHex(crypto.getRandomValues(new Uint8Array(8))),
+    parentSpanId: isSender ? undefined : senderSpanId,
+    name: isSender ? 'send message' : 'receive message',
+    kind: isSender ? 'client' : 'server',
+    beganAtMs: nowMs - agoMs,
+    endedAtMs: Math.min(nowMs, nowMs - agoMs + span.durationMs),
+    failed,
+    attributes: {
+      'waypost.peer': peerIdText(peer),
+      'waypost.message.bytes_max': 2 ** span.sizeBits,
+      ...(!failed && { 'waypost.via': span.direct ? 'direct' : 'relay' }),
+    },
   }
 }

@@ -2,7 +2,8 @@
 // counters for its offline time, path changes and errors. It is sent as a message to the room's `network` feature. See README.md.
 
 import * as t from '../core/base/codec.ts'
-import { REPORT_LINKS_MAX } from './limits.ts'
+import type { LinkQuality } from '../core/link/link-meter.ts'
+import { REPORT_LINKS_MAX, REPORT_SPANS_MAX } from './limits.ts'
 
 /** Reported round-trip times are capped at this value. The next value, 0xffff, means unknown. */
 export const REPORT_RTT_MAX_MS = 65_534
@@ -32,6 +33,9 @@ export const COUNTED_ERRORS = [
   'quota',
 ] as const
 
+/** What a client has sent and received over its links, besides the messages that it counts as delivered or failed. */
+export const TRAFFIC_COUNTS = ['received', 'sentBytes', 'receivedBytes'] as const
+
 /** The counters that a client reports about itself. They are identified by their index, so add new names at the end. */
 const CLIENT_COUNTS = [
   'watchedMs',
@@ -41,6 +45,7 @@ const CLIENT_COUNTS = [
   'relayEnded',
   'relaySeconds',
   ...COUNTED_ERRORS,
+  ...TRAFFIC_COUNTS,
 ] as const
 
 export type ClientCountName = (typeof CLIENT_COUNTS)[number]
@@ -52,11 +57,25 @@ export function cappedCount(counts: ClientCounts, name: ClientCountName): number
 }
 
 /** A link as one end sees it. */
-export interface ReportedLink {
+export interface ReportedLink extends LinkQuality {
   /** The address of the other peer in this room. */
   readonly address: number
   readonly direct: boolean
   readonly roundTripMs: number | undefined
+}
+
+/** The sending or the arrival of a sampled message. It says nothing about the message's content, channel or room. */
+export interface ReportedSpan {
+  /** The message's id, which is also the id of its trace. */
+  readonly id: Uint8Array
+  readonly isSender: boolean
+  readonly failed: boolean
+  readonly direct: boolean
+  /** The message has at most 2 ** `sizeBits` bytes. Its exact size could identify its content. */
+  readonly sizeBits: number
+  /** How long before the report the span began. The time is relative, because the clocks of devices are often wrong. */
+  readonly agoMs: number
+  readonly durationMs: number
 }
 
 export interface ClientReport {
@@ -66,28 +85,50 @@ export interface ClientReport {
   readonly delivered: number
   readonly failed: number
   readonly counts?: ClientCounts
+  readonly spans?: readonly ReportedSpan[]
   readonly links: readonly ReportedLink[]
 }
 
 const NATIVE = 1
 const HAS_COUNTS = 2
-const UNKNOWN_RTT = 0xffff
+const HAS_SPANS = 4
 
 /** A counter saturates instead of overflowing. */
-const counter = t.mapped(t.u32, Number, (count) => Math.min(count, t.u32.max))
-const roundTripMs = t.mapped(
-  t.u16,
-  (raw) => (raw === UNKNOWN_RTT ? undefined : raw),
-  (ms) => (ms === undefined ? UNKNOWN_RTT : Math.min(Math.max(0, Math.round(ms)), REPORT_RTT_MAX_MS)),
-)
+const counter = t.mapped(t.u32, Number, (count) => Math.min(Math.round(count), t.u32.max))
+/** Encodes a measurement in steps of 1 / `scale`, up to `max` steps. Any higher value on the wire means unknown. */
+const measurement = (codec: t.Codec<number>, max: number, scale = 1) =>
+  t.mapped(
+    codec,
+    (raw) => (raw > max ? undefined : raw / scale),
+    (value) => (value === undefined ? max + 1 : Math.min(Math.max(0, Math.round(value * scale)), max)),
+  )
+const milliseconds = measurement(t.u16, REPORT_RTT_MAX_MS)
+const fraction = measurement(t.u8, 200, 200)
 const headCodec = t.record({
-  flags: t.atMost(t.u8, NATIVE | HAS_COUNTS),
+  flags: t.atMost(t.u8, NATIVE | HAS_COUNTS | HAS_SPANS),
   delivered: counter,
   failed: counter,
 })
-const linksCodec = t.list(t.record({ address: t.u32, direct: t.flag, roundTripMs }), {
-  max: REPORT_LINKS_MAX,
+const linkCodec: t.Codec<ReportedLink> = t.record({
+  address: t.u32,
+  direct: t.flag,
+  roundTripMs: milliseconds,
+  jitterMs: milliseconds,
+  loss: fraction,
+  bandwidthKbps: measurement(t.u32, t.u32.max - 1),
+  reliability: fraction,
 })
+const linksCodec = t.list(linkCodec, { max: REPORT_LINKS_MAX })
+const spanCodec = t.record({
+  id: t.bytes(16),
+  isSender: t.flag,
+  failed: t.flag,
+  direct: t.flag,
+  sizeBits: t.atMost(t.u8, 32),
+  agoMs: counter,
+  durationMs: counter,
+})
+const spansCodec = t.list(spanCodec, { count: t.u8, max: REPORT_SPANS_MAX })
 /** Unknown counters come from newer clients, and are skipped. */
 const countsCodec = t.mapped(
   t.list(t.record({ index: t.u8, count: counter }), { count: t.u8 }),
@@ -104,15 +145,18 @@ const countsCodec = t.mapped(
 )
 
 const reportCodec: t.Codec<ClientReport> = {
-  write({ native, counts, links, ...messages }, to) {
-    headCodec.write({ flags: (native ? NATIVE : 0) | (counts ? HAS_COUNTS : 0), ...messages }, to)
+  write({ native, counts, spans = [], links, ...messages }, to) {
+    const flags = (native ? NATIVE : 0) | (counts ? HAS_COUNTS : 0) | (spans.length > 0 ? HAS_SPANS : 0)
+    headCodec.write({ flags, ...messages }, to)
     if (counts !== undefined) countsCodec.write(counts, to)
+    if (spans.length > 0) spansCodec.write(spans, to)
     linksCodec.write(links, to)
   },
   read(from) {
     const { flags, ...messages } = headCodec.read(from)
-    const optional = (flags & HAS_COUNTS) !== 0 && { counts: countsCodec.read(from) }
-    return { native: (flags & NATIVE) !== 0, ...messages, ...optional, links: linksCodec.read(from) }
+    const counts = (flags & HAS_COUNTS) !== 0 && { counts: countsCodec.read(from) }
+    const spans = (flags & HAS_SPANS) !== 0 && { spans: spansCodec.read(from) }
+    return { native: (flags & NATIVE) !== 0, ...messages, ...counts, ...spans, links: linksCodec.read(from) }
   },
 }
 

@@ -2,8 +2,10 @@
 
 import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
 import { HOUR_MS, MINUTE_MS } from '../core/base/units.ts'
+import { VERSION } from '../core/base/version.ts'
 import { addMetric, type Metrics, sumMetrics } from '../core/edge/metrics.ts'
 import { MAIL_REFUSALS } from '../mail/frames.ts'
+import type { ClientReport } from './client-report.ts'
 import { roomLifetimeMs, spanOfReportsMs } from './limits.ts'
 import { countOf, countsOf, labelsOf, percentileOf } from './metrics.ts'
 import { distinctPeers, type ReportedRoom } from './topology.ts'
@@ -24,6 +26,8 @@ const SUCCESS_MESSAGES_MIN = 20
  */
 const RTT_MEDIAN_HEALTHY_MS = 300
 const RTT_P95_HEALTHY_MS = 1_500
+/** Maximum packet loss on the median link of a healthy peer. */
+const LOSS_HEALTHY = 0.05
 const REFUSALS_SHOWN = 12
 
 /** One minute of a network's history. `gauges` is the sum over its rooms, and is null if no room reported in that minute. */
@@ -52,12 +56,17 @@ export type HistoryPoint = Record<'atMs' | 'peers' | 'rooms', number> &
 export type NetworkHealth = ReturnType<typeof healthOf>
 export type QueueStats = ReturnType<typeof queueStatsOf>
 
+export const healthWindowMs = (everyMs: number) =>
+  Math.min(HOUR_MS, Math.max(2 * MINUTE_MS, WINDOW_PERIODS * everyMs))
+
 export function healthOf(network: NetworkMetrics, everyMs: number, nowMs: number) {
   const { roomSum, mailboxSum, shardSum, minutes } = network
-  const windowMs = Math.min(HOUR_MS, Math.max(2 * MINUTE_MS, WINDOW_PERIODS * everyMs))
+  const windowMs = healthWindowMs(everyMs)
   const recent = minutes.filter(({ atMs }) => atMs > nowMs - windowMs)
   const counts = sumMetrics(recent.map((minute) => minute.counts))
-  const { regions, unlisted } = distinctPeers(network.rooms)
+  const { regions, statuses, unlisted } = distinctPeers(network.rooms, nowMs)
+  const peerStatus = { healthy: 0, degraded: 0, disconnected: 0, unknown: unlisted }
+  for (const status of statuses.values()) peerStatus[status]++
   const peers = regions.size + unlisted
   const peersByRegion: Metrics = {}
   for (const region of regions.values()) addMetric(peersByRegion, region)
@@ -73,8 +82,11 @@ export function healthOf(network: NetworkMetrics, everyMs: number, nowMs: number
     atMs: nowMs,
     partial: unlisted > 0,
     ...evaluateHealth({ hasReports, ...deliveries, ...links }),
+    version: VERSION,
     peers,
+    peerStatus,
     rooms,
+    meshes: { groups: countOf(roomSum, 'groups'), members: countOf(roomSum, 'groupMembers') },
     links,
     traffic: { windowMs, ...trafficOf(counts), dropped, successRate: successRate(deliveries) },
     regions: peersByRegion,
@@ -154,6 +166,17 @@ export function evaluateHealth(evidence: Evidence): {
   }
 }
 
+/**
+ * Judges a peer by its own report alone, so that no other client can change its status by lying. At least half of its links must be within
+ * the limits, because one bad link may be the fault of its other end.
+ */
+export function isPeerDegraded(report: ClientReport): boolean {
+  const bad = report.links.filter(
+    ({ roundTripMs = 0, loss = 0 }) => roundTripMs > RTT_MEDIAN_HEALTHY_MS || loss > LOSS_HEALTHY,
+  )
+  return (successRate(report) ?? 1) < SUCCESS_HEALTHY || 2 * bad.length > report.links.length
+}
+
 function successRate({ delivered, failed }: Pick<Evidence, 'delivered' | 'failed'>): number | null {
   return delivered + failed < SUCCESS_MESSAGES_MIN ? null : delivered / (delivered + failed)
 }
@@ -170,12 +193,13 @@ export function queueStatsOf(sum: Metrics, nowMs: number) {
   const byKey = <Key extends string, Value>(keys: readonly Key[], value: (key: Key) => Value) =>
     Object.fromEntries(keys.map((key) => [key, value(key)])) as Record<Key, Value>
   const { sources: mailboxes = 0, bytes = 0, known = 0 } = sum
-  // Mailboxes report only the hour in which their oldest message arrived.
+  // Mailboxes report only the hour in which their oldest message arrived, so its age is known only within an hour.
   const hours = labelsOf(sum, 'oldestHour').map(Number)
-  const oldestAgeMs = hours.length === 0 ? null : Math.max(0, nowMs - Math.min(...hours) * HOUR_MS)
+  const ageSince = (hour: number) => (hours.length === 0 ? null : Math.max(0, nowMs - hour * HOUR_MS))
+  const ages = { oldestAgeMs: ageSince(Math.min(...hours) + 1), oldestAgeMsMax: ageSince(Math.min(...hours)) }
   return {
     mailboxes,
-    total: { ...flowOf(), bytes, oldestAgeMs, known, refused: countOf(sum, 'refused') },
+    total: { ...flowOf(), bytes, ...ages, known, refused: countOf(sum, 'refused') },
     priorities: byKey(PRIORITIES, flowOf),
     refused: byKey([...MAIL_REFUSALS], (reason) => countOf(sum, 'refused', reason)),
   }

@@ -12,6 +12,8 @@ export const REPORT_SILENT_PERIODS = 3
  * which to report.
  */
 export const REPORT_LINKS_MAX = 24
+/** Maximum number of trace spans per report. Further sampled messages are not traced. */
+export const REPORT_SPANS_MAX = 16
 
 /**
  * A room that stops reporting, for example after a crash, is removed from the metrics after this time. That is long enough for a quiet room

@@ -7,10 +7,12 @@
 import { addMetric, addMetrics, type Metrics, type SourceState } from '../core/edge/metrics.ts'
 import type { Region } from '../core/edge/regions.ts'
 import { peerIdText } from '../core/identity/peer-id.ts'
-import { type ClientReport, COUNTED_ERRORS, cappedCount } from './client-report.ts'
+import type { LinkQuality } from '../core/link/link-meter.ts'
+import { type ClientReport, COUNTED_ERRORS, cappedCount, TRAFFIC_COUNTS } from './client-report.ts'
+import { healthWindowMs, isPeerDegraded } from './health.ts'
 import { roomLifetimeMs } from './limits.ts'
 import { addRoundTrip } from './metrics.ts'
-import type { Link, RegionName, RoomDetail } from './topology.ts'
+import type { Link, PeerFacts, RegionName, RoomDetail } from './topology.ts'
 
 /**
  * A client's report is dropped if less than this fraction of the reporting period has passed since its previous report. Honest clients wait
@@ -29,6 +31,11 @@ export const REPORT_MESSAGES_MAX = 1_000
  * are only counted.
  */
 export const LISTED_MEMBERS_MAX = 2_000
+/** A room lists at most this many links, and the quality of fewer still, so that its report always fits into one row. */
+const LISTED_LINKS_MAX = 24_000
+const LINK_QUALITIES_MAX = 2_000
+/** Maximum number of disconnected peers that a room remembers. It forgets the oldest first. */
+const LOST_PEERS_MAX = 32
 /** The time that a link spent on one path is capped at a day. */
 const PATH_SECONDS_MAX = 86_400
 /** The number of breadth-first searches used to estimate a room's diameter. */
@@ -39,13 +46,22 @@ export interface MonitoredMember {
   readonly peer: Uint8Array
   readonly joinedAtMs: number
   readonly region: Region | ''
+  readonly userId?: string | undefined
 }
 
 /** The last report of a member. */
 export interface MemberState {
   readonly atMs: number
   readonly native: boolean
-  readonly links: readonly (readonly [address: number, isDirect: boolean, rttMs: number | null])[]
+  readonly isDegraded: boolean
+  /** The sum of all reports since the member joined. */
+  readonly traffic: Metrics
+  readonly links: readonly (readonly [
+    address: number,
+    isDirect: boolean,
+    rttMs: number | null,
+    quality?: LinkQuality,
+  ])[]
 }
 
 export interface RoomState {
@@ -54,26 +70,49 @@ export interface RoomState {
   /** True once there has been a moment at which every member had reported. */
   wasComplete: boolean
   counts: Metrics
+  lost?: NonNullable<RoomDetail['lost']>
 }
 
 export class RoomMonitor {
   readonly #everyMs: number
+  readonly #isGroup: boolean
   readonly state: RoomState = { reportedAtMs: 0, countsSentAtMs: 0, wasComplete: false, counts: {} }
   /** The latest report of each member, keyed by address. */
   readonly members = new Map<number, MemberState>()
 
-  constructor(everyMs: number) {
+  /** `isGroup` is true for the hidden rooms in which the peers of a topic mesh meet. */
+  constructor(everyMs: number, isGroup = false) {
     this.#everyMs = everyMs
+    this.#isGroup = isGroup
   }
 
   /** Records a member's report. Returns false if it arrived too soon after the previous one. */
   receive(address: number, region: RegionName, report: ClientReport, nowMs: number): boolean {
     const before = this.members.get(address)
     if (before !== undefined && nowMs - before.atMs < this.#everyMs * REPORT_EARLIEST) return false
-    const links = report.links.map((link) => [link.address, link.direct, link.roundTripMs ?? null] as const)
-    this.members.set(address, { atMs: nowMs, native: report.native, links })
+    const links = report.links.map(
+      ({ address, direct, roundTripMs = null, ...quality }) =>
+        [address, direct, roundTripMs, quality] as const,
+    )
+    const { native, delivered, failed, counts } = report
+    const traffic = addMetrics({ ...before?.traffic }, { delivered, failed })
+    for (const name of TRAFFIC_COUNTS) addMetric(traffic, name, counts?.[name] ?? 0)
+    this.members.set(address, { atMs: nowMs, native, isDegraded: isPeerDegraded(report), traffic, links })
     addClientCounts(this.state.counts, report, region)
     return true
+  }
+
+  /** Records that a member has gone. It counts as disconnected if it did not say that it was leaving. */
+  removed(
+    { address, peer }: Pick<MonitoredMember, 'address' | 'peer'>,
+    wasLost: boolean,
+    nowMs: number,
+  ): void {
+    this.members.delete(address)
+    const id = peerIdText(peer)
+    const lost = (this.state.lost ?? []).filter(([other, untilMs]) => other !== id && nowMs < untilMs)
+    if (wasLost) lost.push([id, nowMs + healthWindowMs(this.#everyMs)])
+    this.state.lost = lost.slice(-LOST_PEERS_MAX)
   }
 
   /** Returns true if a report is due even without a change of members: after a period, or once all members of a new room have reported. */
@@ -90,18 +129,22 @@ export class RoomMonitor {
   report(all: readonly MonitoredMember[], nowMs: number): SourceState {
     const { state } = this
     const listed = all.slice(0, LISTED_MEMBERS_MAX)
-    const members = listed.map(({ address, peer, region, joinedAtMs }) => {
-      const native = this.members.get(address)?.native ?? null
-      return [peerIdText(peer), region || 'unknown', joinedAtMs, native] as const
+    const members = listed.map(({ address, peer, region, joinedAtMs, userId }) => {
+      const { native = null, atMs = -Infinity, isDegraded, traffic } = this.members.get(address) ?? {}
+      const facts: PeerFacts = { ...(userId && { userId }), ...(traffic && { traffic }) }
+      if (nowMs - atMs < roomLifetimeMs(this.#everyMs)) facts.status = isDegraded ? 'degraded' : 'healthy'
+      return [peerIdText(peer), region || 'unknown', joinedAtMs, native, facts] as const
     })
-    const detail: RoomDetail = { size: all.length, members, links: this.#links(listed, nowMs) }
-    const links = linkMetrics(detail)
+    const detail = { size: all.length, members, links: this.#links(listed, nowMs), lost: state.lost ?? [] }
+    // A group sees only a part of its mesh, so a gap in that part does not prove a partition.
+    const links = linkMetrics(detail, !this.#isGroup)
+    const group = this.#isGroup && { groups: 1, groupMembers: all.length }
     const hasCounts = all.length === 0 || nowMs - state.countsSentAtMs >= this.#everyMs
     const counts = hasCounts ? addMetrics(state.counts, links) : undefined
     state.reportedAtMs = nowMs
     if (hasCounts) Object.assign(state, { counts: {}, countsSentAtMs: nowMs })
     if (all.length < 2) state.wasComplete = false
-    const gauges = all.length === 0 ? undefined : { ...links, size: all.length }
+    const gauges = all.length === 0 ? undefined : { ...links, ...group, size: all.length }
     return { gauges, detail, counts, lifetimeMs: roomLifetimeMs(this.#everyMs) }
   }
 
@@ -116,20 +159,32 @@ export class RoomMonitor {
       const report = this.members.get(address)
       if (report === undefined || nowMs - report.atMs > this.#everyMs * LINK_LIFETIME_PERIODS) continue
       // Duplicate links are removed, because a member that reported a link twice would otherwise appear to be both of its ends.
-      for (const [other, isDirect, rttMs] of new Map(report.links.map((link) => [link[0], link])).values()) {
+      const distinct = new Map(report.links.map((link) => [link[0], link]))
+      for (const [other, isDirect, rttMs, own] of distinct.values()) {
         const to = indexOf.get(other)
         if (to === undefined || to === from) continue
         const [a, b] = [Math.min(from, to), Math.max(from, to)]
         const first = merged.get(a * LISTED_MEMBERS_MAX + b)
-        const [, , firstPath = 'direct', firstRttMs = null] = first ?? []
+        const [, , firstPath = 'direct', firstRttMs = null, , firstQuality] = first ?? []
         const bestMs =
           rttMs === null || firstRttMs === null ? (rttMs ?? firstRttMs) : Math.min(rttMs, firstRttMs)
         const path = isDirect ? firstPath : 'relay'
-        merged.set(a * LISTED_MEMBERS_MAX + b, [a, b, path, bestMs, first === undefined])
+        const quality = merged.size < LINK_QUALITIES_MAX ? mergeQuality(own, firstQuality) : {}
+        merged.set(a * LISTED_MEMBERS_MAX + b, [a, b, path, bestMs, first === undefined, quality])
       }
     }
-    return [...merged.values()]
+    return [...merged.values()].slice(0, LISTED_LINKS_MAX)
   }
+}
+
+/** Each end measures its own direction, and a link is only as good as its worse direction. */
+function mergeQuality(one: LinkQuality = {}, other: LinkQuality = {}): LinkQuality {
+  const worse = { jitterMs: Math.max, loss: Math.max, bandwidthKbps: Math.min, reliability: Math.min }
+  const entries = (Object.keys(worse) as (keyof LinkQuality)[]).flatMap((name) => {
+    const known = [one[name], other[name]].filter((value) => value !== undefined)
+    return known.length === 0 ? [] : [[name, worse[name](...known)]]
+  })
+  return Object.fromEntries(entries)
 }
 
 export function addClientCounts(sum: Metrics, report: ClientReport, region: string): void {
@@ -155,7 +210,7 @@ export function addClientCounts(sum: Metrics, report: ClientReport, region: stri
  * Describes the links of a room and the shape of its graph. A link that only one end reported is counted as `oneSided` and left out of all
  * other metrics.
  */
-export function linkMetrics({ members, links }: RoomDetail): Metrics {
+export function linkMetrics({ members, links }: RoomDetail, withShape = true): Metrics {
   const metrics: Metrics = {}
   const neighbours = members.map((): number[] => [])
   for (const [a, b, path, rttMs, oneSided] of links) {
@@ -167,7 +222,7 @@ export function linkMetrics({ members, links }: RoomDetail): Metrics {
     if (rttMs !== null) addRoundTrip(metrics, 'linkRtt', regions, rttMs)
   }
   // A member without links may not have reported yet, so it does not prove a partition.
-  if (neighbours.length < 2 || neighbours.some((each) => each.length === 0)) return metrics
+  if (!withShape || neighbours.length < 2 || neighbours.some((each) => each.length === 0)) return metrics
   const diameter = diameterOf(neighbours)
   addMetric(metrics, diameter === undefined ? 'rooms split' : 'rooms whole')
   if (diameter !== undefined) addMetric(metrics, `diameter ${diameter}`)

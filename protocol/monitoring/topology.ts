@@ -1,7 +1,9 @@
 // The peers, rooms and links of a network, put together from the reports of its rooms. A network that is too large to show is sampled by
 // taking the peers with the smallest ids. Ids are hashes, so that sample is fair, and it is the same in every response.
 
+import { addMetrics, type Metrics } from '../core/edge/metrics.ts'
 import type { Region } from '../core/edge/regions.ts'
+import type { LinkQuality } from '../core/link/link-meter.ts'
 
 /** Maximum number of links in a topology. Further links are omitted, and `truncated` is set. */
 export const TOPOLOGY_LINKS_MAX = 20_000
@@ -9,10 +11,34 @@ export const TOPOLOGY_LINKS_MAX = 20_000
 export type RegionName = Region | 'unknown'
 export type Path = 'direct' | 'relay'
 
+/** A peer with several endpoints or rooms has the first of these statuses that applies to any of them. */
+export const PEER_STATUSES = ['degraded', 'healthy', 'unknown', 'disconnected'] as const
+export type PeerStatus = (typeof PEER_STATUSES)[number]
+
+/** `traffic` counts what the peer has reported since it joined. Each field is absent if it is unknown. */
+export interface PeerFacts {
+  status?: PeerStatus
+  userId?: string
+  traffic?: Metrics
+}
+
 /** `a` and `b` are indexes of members, the lower one first. `oneSided` means that only one end has reported the link. */
-export type Link = readonly [a: number, b: number, path: Path, rttMs: number | null, oneSided: boolean]
+export type Link = readonly [
+  a: number,
+  b: number,
+  path: Path,
+  rttMs: number | null,
+  oneSided: boolean,
+  quality?: LinkQuality,
+]
 /** `native` is true if all of the peer's cryptography uses native implementations. It is null until the peer has reported. */
-type Member = readonly [id: string, region: RegionName, sinceMs: number, native: boolean | null]
+type Member = readonly [
+  id: string,
+  region: RegionName,
+  sinceMs: number,
+  native: boolean | null,
+  facts?: PeerFacts,
+]
 
 /** What a room reports besides its gauges. It uses tuples, because a large room has thousands of links. */
 export interface RoomDetail {
@@ -20,6 +46,8 @@ export interface RoomDetail {
   readonly size: number
   readonly members: readonly Member[]
   readonly links: readonly Link[]
+  /** Peers that recently lost their connection to the room, each with the time until which it counts as disconnected. */
+  readonly lost?: readonly (readonly [id: string, untilMs: number])[]
 }
 
 export interface ReportedRoom {
@@ -30,21 +58,54 @@ export interface ReportedRoom {
 
 export interface Topology {
   readonly truncated: boolean
-  readonly peers: { id: string; region: RegionName; rooms: number[]; sinceMs: number; native?: boolean }[]
+  readonly peers: ({
+    id: string
+    region: RegionName
+    rooms: number[]
+    sinceMs: number
+    native?: boolean
+  } & PeerFacts)[]
   readonly rooms: { id: number; name: string; members: number; region: RegionName }[]
-  readonly links: { a: number; b: number; path: Path; rttMs: number | null; oneSided?: true }[]
+  readonly links: ({
+    a: number
+    b: number
+    path: Path
+    rttMs: number | null
+    oneSided?: true
+  } & LinkQuality)[]
 }
 
-/** Returns a map from each peer's id to its region, and the number of members that rooms counted without listing their ids. */
-export function distinctPeers(rooms: Iterable<ReportedRoom>) {
+function firstStatus(one: PeerStatus = 'disconnected', other: PeerStatus = 'unknown'): PeerStatus {
+  return PEER_STATUSES.indexOf(one) < PEER_STATUSES.indexOf(other) ? one : other
+}
+
+/** Adds what one room knows about a peer to what the other rooms know. */
+function addFacts(peer: PeerFacts, { status, userId, traffic }: PeerFacts = {}): void {
+  peer.status = firstStatus(peer.status, status)
+  if (userId !== undefined) peer.userId = userId
+  if (traffic !== undefined) peer.traffic = addMetrics(peer.traffic ?? { ...NO_TRAFFIC }, traffic)
+}
+
+const NO_TRAFFIC = { delivered: 0, failed: 0, received: 0, sentBytes: 0, receivedBytes: 0 }
+
+/**
+ * Returns the region and the status of each peer by its id, and the number of members that rooms counted without listing their ids. The
+ * statuses also include the peers that count as disconnected at `nowMs`.
+ */
+export function distinctPeers(rooms: Iterable<ReportedRoom>, nowMs = 0) {
   const regions = new Map<string, RegionName>()
+  const statuses = new Map<string, PeerStatus>()
   let unlisted = 0
   for (const { detail } of rooms) {
     unlisted += detail.size - detail.members.length
-    for (const [id, region] of detail.members)
+    for (const [id, region, , , facts] of detail.members) {
       if (region !== 'unknown' || !regions.has(id)) regions.set(id, region)
+      statuses.set(id, firstStatus(statuses.get(id), facts?.status))
+    }
+    for (const [id, untilMs] of detail.lost ?? [])
+      if (nowMs < untilMs && !statuses.has(id)) statuses.set(id, 'disconnected')
   }
-  return { regions, unlisted }
+  return { regions, statuses, unlisted }
 }
 
 /** Returns at most `limit` peers, sorted by id. It reads the rooms twice, so that they never have to be in memory all at once. */
@@ -63,14 +124,15 @@ export function topologyOf(readRooms: () => Iterable<ReportedRoom>, limit: numbe
     if (indexes.every((index) => index === undefined)) continue
     const room = rooms.length
     rooms.push({ id: room, name, members: detail.size, region: commonRegion(detail.members) })
-    for (const [at, [, , sinceMs, native]] of detail.members.entries()) {
+    for (const [at, [, , sinceMs, native, facts]] of detail.members.entries()) {
       const peer = peers[indexes[at] ?? -1]
       if (peer === undefined) continue
       if (peer.rooms.at(-1) !== room) peer.rooms.push(room)
       peer.sinceMs = Math.min(peer.sinceMs, sinceMs)
       if (native !== null) peer.native ??= native
+      addFacts(peer, facts)
     }
-    for (const [from, to, path, rttMs, oneSided] of detail.links) {
+    for (const [from, to, path, rttMs, oneSided, quality] of detail.links) {
       const [one, other] = [indexes[from], indexes[to]]
       if (one === undefined || other === undefined || one === other) continue
       const [a, b] = [Math.min(one, other), Math.max(one, other)]
@@ -78,22 +140,26 @@ export function topologyOf(readRooms: () => Iterable<ReportedRoom>, limit: numbe
       // If several rooms report a link, a report confirmed by both ends takes precedence over a one-sided report.
       if (known === undefined && links.size === TOPOLOGY_LINKS_MAX) truncated = true
       else if (known === undefined || known.oneSided)
-        links.set(a * limit + b, { a, b, path, rttMs, ...(oneSided && { oneSided }) })
+        links.set(a * limit + b, { a, b, path, rttMs, ...quality, ...(oneSided && { oneSided }) })
     }
   }
   return { truncated, peers, rooms, links: [...links.values()].sort((x, y) => x.a - y.a || x.b - y.b) }
 }
 
-/** Returns the rooms and links of one peer. `seenAtMs` is null if no room lists it. */
-export function findPeer(rooms: Iterable<ReportedRoom>, id: string) {
+/** Returns the status, traffic, rooms and links of one peer. `seenAtMs` is null if no room lists it. */
+export function findPeer(rooms: Iterable<ReportedRoom>, id: string, nowMs = 0) {
+  const facts: PeerFacts = {}
   const peer = {
     seenAtMs: null as number | null,
     region: 'unknown' as RegionName,
     native: null as boolean | null,
     rooms: [] as { name: string; sinceMs: number }[],
-    links: [] as { peer: string; path: Path; rttMs: number | null; oneSided: boolean }[],
+    links: [] as ({ peer: string; path: Path; rttMs: number | null; oneSided: boolean } & LinkQuality)[],
   }
   for (const { name, reportedAtMs, detail } of rooms) {
+    if (detail.lost?.some(([lost, untilMs]) => lost === id && nowMs < untilMs))
+      facts.status ??= 'disconnected'
+    for (const member of detail.members) if (member[0] === id) addFacts(facts, member[4])
     const index = detail.members.findIndex((member) => member[0] === id)
     const [, region, sinceMs, native] = detail.members[index] ?? []
     if (region === undefined || sinceMs === undefined) continue
@@ -101,11 +167,17 @@ export function findPeer(rooms: Iterable<ReportedRoom>, id: string) {
     if (region !== 'unknown') peer.region = region
     peer.native ??= native ?? null
     peer.rooms.push({ name, sinceMs })
-    for (const [a, b, path, rttMs, oneSided] of detail.links)
+    for (const [a, b, path, rttMs, oneSided, quality] of detail.links)
       if (a === index || b === index)
-        peer.links.push({ peer: detail.members[a === index ? b : a]?.[0] ?? '', path, rttMs, oneSided })
+        peer.links.push({
+          peer: detail.members[a === index ? b : a]?.[0] ?? '',
+          path,
+          rttMs,
+          oneSided,
+          ...quality,
+        })
   }
-  return peer
+  return { ...facts, ...peer }
 }
 
 /** Returns the most frequent known region of a room's members. */

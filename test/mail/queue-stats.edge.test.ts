@@ -83,8 +83,10 @@ describe('GET /network/queue/stats', () => {
       refused: { 'bad-access': 1, 'over-quota': 0 },
       staleMsMax: 15_000,
     })
-    const { oldestAgeMs } = body.total as { oldestAgeMs: number }
-    expect(oldestAgeMs).toBeLessThan(2 * 3_600_000)
+    // The messages are seconds old. Mailboxes know only the hour of arrival, which must not make them look older.
+    const { oldestAgeMs, oldestAgeMsMax } = body.total as { oldestAgeMs: number; oldestAgeMsMax: number }
+    expect(oldestAgeMs).toBeLessThan(60_000)
+    expect(oldestAgeMsMax).toBeLessThan(2 * 3_600_000)
     expect(await stats('elsewhere')).toMatchObject({ mailboxes: 0 })
   })
 

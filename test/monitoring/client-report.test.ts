@@ -16,6 +16,10 @@ const link = fc.record({
   address: u32,
   direct: fc.boolean(),
   roundTripMs: fc.option(fc.integer({ min: 0, max: REPORT_RTT_MAX_MS }), { nil: undefined }),
+  jitterMs: fc.constantFrom(undefined, 0, 12),
+  loss: fc.constantFrom(undefined, 0, 0.005, 1),
+  bandwidthKbps: fc.constantFrom(undefined, 1, 9_000_000),
+  reliability: fc.constantFrom(undefined, 0, 0.995, 1),
 })
 const report = fc.record({
   native: fc.boolean(),
@@ -33,10 +37,10 @@ describe('client report', () => {
     )
   })
 
-  it('takes at most 177 bytes without the client’s counters', () => {
+  it('takes at most 369 bytes without the client’s counters', () => {
     const full = { address: 1, direct: true, roundTripMs: 1 }
     const said = { native: true, delivered: 1, failed: 1, links: Array(REPORT_LINKS_MAX).fill(full) }
-    expect(encodeReport(said)).toHaveLength(177)
+    expect(encodeReport(said)).toHaveLength(369)
     expect(() => encodeReport({ ...said, links: [...said.links, full] })).toThrow(RangeError)
   })
 
@@ -48,11 +52,11 @@ describe('client report', () => {
       links: Array(REPORT_LINKS_MAX).fill({ address: 1, direct: false, roundTripMs: undefined }),
     })
     for (let length = 0; length < bytes.length; length++) {
-      const whole = length >= 9 && (length - 9) % 7 === 0
+      const whole = length >= 9 && (length - 9) % 15 === 0
       expect(tryDecodeReport(bytes.subarray(0, length)) !== undefined).toBe(whole)
     }
-    expect(tryDecodeReport(Uint8Array.of(...bytes, 0, 0, 0, 1, 0, 0, 1))).toBe(undefined)
-    expect(tryDecodeReport(Uint8Array.of(4, ...bytes.subarray(1)))).toBe(undefined)
+    expect(tryDecodeReport(Uint8Array.of(...bytes, ...bytes.subarray(-15)))).toBe(undefined)
+    expect(tryDecodeReport(Uint8Array.of(8, ...bytes.subarray(1)))).toBe(undefined)
   })
 
   it('never throws when random bytes are decoded', () => {

@@ -8,7 +8,7 @@ import {
   REPORT_MESSAGES_MAX,
   RoomMonitor,
 } from '../../protocol/monitoring/room-monitor.ts'
-import type { RoomDetail } from '../../protocol/monitoring/topology.ts'
+import { distinctPeers, type RoomDetail } from '../../protocol/monitoring/topology.ts'
 import { idOf } from './summaries.ts'
 
 const EVERY_MS = 60_000
@@ -110,6 +110,45 @@ describe('links', () => {
     watch.members.delete(100)
     expect(links(10 * EVERY_MS)).toEqual([])
   })
+})
+
+describe('the status of peers', () => {
+  const statusesOf = ({ watch, members }: ReturnType<typeof room>, nowMs: number) => {
+    const detail = watch.report(members, nowMs).detail as RoomDetail
+    return [...distinctPeers([{ name: 'lobby', reportedAtMs: 0, detail }], nowMs).statuses.values()]
+  }
+
+  it('depends only on the peer’s own report, and is unknown without a recent one', () => {
+    const lobby = room(5)
+    lobby.says(0, [link(1, true, 20), link(2, true, 900)])
+    lobby.says(1, [{ ...link(0, true, 20), loss: 1 }])
+    lobby.says(2, [link(0, true, 900)])
+    lobby.watch.receive(103, 'weur', { ...SILENT, delivered: 90, failed: 10 }, 1_000)
+    expect(statusesOf(lobby, 2_000)).toEqual(['healthy', 'degraded', 'degraded', 'degraded', 'unknown'])
+    expect(statusesOf(lobby, 8 * EVERY_MS)).toEqual(Array(5).fill('unknown'))
+  })
+
+  it('is disconnected for five periods after a lost connection, unless the peer has returned', () => {
+    const lobby = room(1)
+    for (const [number, wasLost] of [true, true, false].entries())
+      lobby.watch.removed(member(number), wasLost, 0)
+    expect(statusesOf(lobby, 1)).toEqual(['unknown', 'disconnected'])
+    expect(statusesOf(lobby, 5 * EVERY_MS)).toEqual(['unknown'])
+  })
+
+  it('takes bounded space however many peers disconnect', () => {
+    const { watch } = room(1)
+    for (let number = 1; number < 500; number++) watch.removed(member(number), true, 0)
+    expect(JSON.stringify(watch.state).length).toBeLessThan(2_500)
+  })
+})
+
+it('shows the worse direction of a link, and omits what neither end has measured', () => {
+  const { watch, members, says } = room(2)
+  says(0, [{ ...link(1, true), jitterMs: 2, loss: 0.1, reliability: 1 }])
+  says(1, [{ ...link(0, true), jitterMs: 7, reliability: 0.9 }])
+  const { links } = watch.report(members, 2_000).detail as RoomDetail
+  expect(links[0]?.[5]).toStrictEqual({ jitterMs: 7, loss: 0.1, reliability: 0.9 })
 })
 
 describe('reports from a member', () => {

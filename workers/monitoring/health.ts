@@ -23,6 +23,15 @@ const Health = s.object(
     status: s.oneOf(STATUSES),
     reasons: s.described('Human-readable reasons for the status', s.list(s.text())),
     peers: s.described('Distinct peers in all rooms', s.count),
+    peerStatus: s.described(
+      'Peers by status. Disconnected peers are not included in `peers`',
+      s.object({ healthy: s.count, degraded: s.count, disconnected: s.count, unknown: s.count }),
+    ),
+    version: s.described('The version of Waypost on this edge', s.text()),
+    meshes: s.described(
+      'The groups in which topic meshes form. They are included in `rooms`, and their links in `links`',
+      s.object({ groups: s.count, members: s.count }),
+    ),
     rooms: s.count,
     links: s.object({
       direct: s.count,
@@ -99,7 +108,8 @@ const QueueStats = s.object(
     total: s.object({
       ...flow,
       bytes: s.count,
-      oldestAgeMs: s.nullable(s.ms),
+      oldestAgeMs: s.nullable(s.described('A lower bound. Mailboxes store only the hour of arrival', s.ms)),
+      oldestAgeMsMax: s.nullable(s.ms),
       known: s.count,
       refused: s.count,
     }),

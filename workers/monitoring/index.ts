@@ -27,6 +27,10 @@ const GAUGES: Readonly<Record<string, readonly [string, (status: NetworkStatus) 
     ({ health }) => STATUSES.map((status) => [{ status }, Number(status === health.status)]),
   ],
   waypost_network_peers: ['Distinct peers in rooms.', ({ health }) => health.peers],
+  waypost_network_peer_status: [
+    'Peers by status.',
+    ({ health }) => Object.entries(health.peerStatus).map(([status, peers]) => [{ status }, peers]),
+  ],
   waypost_network_rooms: ['Rooms with members.', ({ health }) => health.rooms],
   waypost_network_links: [
     'Links that both ends have reported, by path.',
@@ -86,8 +90,13 @@ export const monitoring: EdgeFeature = {
         'How often clients should report their links, or 0 to disable reports',
         s.ms,
       ),
+      traceSample: s.described('The fraction of messages in rooms that clients should trace', s.decimal),
       attempts: attemptsField,
     },
-    answer: async (c) => ({ reportEveryMs: reportPeriodMs(c.env), ...(await attemptInfo(c)) }),
+    async answer(c) {
+      const { TRACE_COLLECTOR, TRACE_SAMPLE } = c.get('settings')
+      const traceSample = TRACE_COLLECTOR === '' ? 0 : TRACE_SAMPLE
+      return { reportEveryMs: reportPeriodMs(c.env), traceSample, ...(await attemptInfo(c)) }
+    },
   },
 }

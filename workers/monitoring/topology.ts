@@ -2,6 +2,7 @@
 
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { metricsService } from '../../protocol/monitoring/service.ts'
+import { PEER_STATUSES } from '../../protocol/monitoring/topology.ts'
 import { blacklistOf, Listing } from '../admin/blacklist/index.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { ADMIN_ERRORS } from '../core/openapi.ts'
@@ -19,6 +20,25 @@ const TOPOLOGY_PEERS = 500
 const linkPath = s.oneOf(['direct', 'relay'])
 const native = "True if all of the peer's cryptography uses native implementations"
 
+const peerFacts = {
+  status: s.optional(s.oneOf(PEER_STATUSES)),
+  userId: s.optional(s.text()),
+  traffic: s.optional(
+    s.described(
+      'Messages `delivered`, `failed` and `received`, `sentBytes` and `receivedBytes`',
+      s.record(s.count),
+    ),
+  ),
+}
+const measured = (description: string) =>
+  s.optional(s.described<s.Schema<number | undefined>>(description, s.decimal))
+const linkQuality = {
+  jitterMs: measured('Variation of the round-trip time on a direct path'),
+  loss: measured('Fraction of unanswered pings on a direct path'),
+  bandwidthKbps: measured('Throughput when the link last had a backlog'),
+  reliability: measured('Fraction of recent messages that were acknowledged in time'),
+}
+
 const Topology = s.object(
   {
     network: s.networkName,
@@ -30,6 +50,7 @@ const Topology = s.object(
     peers: s.list(
       s.object({
         id: s.peerId,
+        ...peerFacts,
         region,
         rooms: s.described('The ids of the rooms that the peer is in', s.list(s.count)),
         sinceMs: s.ms,
@@ -50,6 +71,7 @@ const Topology = s.object(
         b: s.described('The index of the other end in `peers`', s.count),
         path: linkPath,
         rttMs,
+        ...linkQuality,
         oneSided: s.optional(s.described('Only one end reported the link', s.only(true))),
       }),
     ),
@@ -61,13 +83,14 @@ const Peer = s.object(
   {
     network: s.networkName,
     id: s.peerId,
+    ...peerFacts,
     seenAtMs: s.nullable(
       s.described('When a room last reported the peer, or null if none has recently', s.ms),
     ),
     region,
     native: s.nullable(s.described(native, s.flag)),
     rooms: s.list(s.object({ name: s.text(), sinceMs: s.ms })),
-    links: s.list(s.object({ peer: s.peerId, path: linkPath, rttMs, oneSided: s.flag })),
+    links: s.list(s.object({ peer: s.peerId, path: linkPath, rttMs, ...linkQuality, oneSided: s.flag })),
     blacklisted: s.nullable(Listing),
   },
   'NetworkPeer',
@@ -90,7 +113,7 @@ export const topologyRoutes: Routes = {
     handler: networkTopology,
   },
   'GET /network/peer/:id': {
-    summary: 'The rooms and links of one peer',
+    summary: 'The status, traffic, rooms and links of one peer',
     access: 'viewer',
     path: { id: s.peerId },
     query: { network: s.networkName },
@@ -131,7 +154,7 @@ async function networkPeer(c: EdgeContext): Promise<Response> {
     metricsService(c.env).peer(network, id),
     blacklistOf(c, network).listing(peer),
   ])
-  if (found.seenAtMs === null && blacklisted === null)
+  if (found.status === undefined && blacklisted === null)
     return refuse(c, 404, 'no-such-peer', 'no room has reported this peer recently')
   const body: s.TypeOf<typeof Peer> = { network, id, ...found, blacklisted }
   return c.json(body)

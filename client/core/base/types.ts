@@ -3,6 +3,7 @@
 import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { Algorithm, Backend } from '../../../protocol/core/crypto/suite.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
+import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
 import type { MemberAccess } from '../../../protocol/core/room/client/roster.ts'
 import type { FailureReason } from '../../../protocol/core/webrtc/negotiation/machine.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
@@ -71,16 +72,12 @@ export type DirectStatus =
   | { readonly state: 'declined'; readonly reason: DeclineReason }
   | { readonly state: 'off'; readonly reason: DeclineReason }
 
-export interface LinkStatus {
+export interface LinkStatus extends LinkQuality {
   readonly peer: PeerId
   readonly connectionId: string
   readonly via: LinkVia | undefined
   readonly direct: DirectStatus
   readonly roundTripMs: { readonly direct: number | undefined; readonly relay: number | undefined }
-  /** The variation of round-trip times on the direct path. */
-  readonly jitterMs: number | undefined
-  /** The fraction of recent pings on the direct path that were not answered in time. */
-  readonly loss: number | undefined
   readonly waitingMessages: number
   readonly unacknowledgedBytes: number
   /** Number of open streams, whichever side opened them. */

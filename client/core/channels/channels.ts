@@ -213,6 +213,7 @@ export class Channels<From extends Contact> {
     const isWellFormed = typeof channel === 'string' && channel.length <= NAME_LENGTH_MAX
     if (!isWellFormed || !(id instanceof Uint8Array) || id.length !== MESSAGE_ID_BYTES)
       return this.#reject(message, 'invalid')
+    this.#owner.tracer?.traceMessage?.(channel, id, message.size, message.via)
     if (isReservedChannel(channel) && !this.#channels.has(channel)) return this.#reject(message, 'invalid')
     const named = this.admit(channel, message.from)
     if (named === undefined) this.#reject(message, 'overloaded')
@@ -300,7 +301,9 @@ export class Channels<From extends Contact> {
     const bytes = encodeCbor([this.#owner.room, channel, id, message], 'message')
     checkSize('send', bytes, options)
     this.unsent += counted
-    const via = await this.#owner.send(bytes, options, id, channel).finally(() => {
+    const sending = this.#owner.send(bytes, options, id, channel)
+    this.#owner.tracer?.traceMessage?.(channel, id, bytes.length, sending)
+    const via = await sending.finally(() => {
       this.unsent -= counted
     })
     return { id: toBase64url(id), via }
@@ -316,13 +319,15 @@ export class Channels<From extends Contact> {
     if (options.to === undefined) throw new TypeError('request: `to` is missing; name a peer')
     const endpoint = this.#owner.endpointOf(options.to)
     const number = ++this.#lastRequest
-    const bytes = encodeCbor([this.#owner.room, channel, newMessageId(0), message, number], 'message')
+    const id = newMessageId(0)
+    const bytes = encodeCbor([this.#owner.room, channel, id, message, number], 'message')
     checkSize('request', bytes, options)
     const sending = this.#owner.send(bytes, {
       ...options,
       to: endpoint,
       isUnordered: isReservedChannel(channel),
     })
+    this.#owner.tracer?.traceMessage?.(channel, id, bytes.length, sending)
     return this.#requests.waitForReply({ endpoint, number, sending }, options)
   }
 }

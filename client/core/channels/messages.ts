@@ -7,6 +7,7 @@ import { isPosition, type Position } from '../../../protocol/core/room/delivery/
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Contact, SendOptions, To, Via } from '../api.ts'
 import type { Endpoint } from '../base/types.ts'
+import type { Extensions } from '../extensions.ts'
 import type { Handling } from '../link/peer-link.ts'
 import type { PeerStream } from '../streams/stream.ts'
 
@@ -23,6 +24,8 @@ export interface ChannelOwner {
   readonly extraSendOptions?: readonly string[]
   /** True if reliable messages ask their receiver for receipts. */
   readonly wantsReceipts?: boolean
+  /** Only rooms have this, because the client's own channels carry mail, which must not be traced. */
+  readonly tracer?: Pick<Extensions, 'traceMessage'> | undefined
   /** Once this is true, messages are neither delivered nor acknowledged, so a transport that stores them still has them after a restart. */
   readonly isClosed?: boolean
   /** Sends to one peer, or to everyone in the room if `to` is missing. Resolves with the route that the message took. */

@@ -44,6 +44,8 @@ export interface EdgeInfo {
   readonly attempts: AttemptInfo | undefined
   /** The interval at which the edge expects link reports, or 0 if reporting is disabled. */
   readonly reportEveryMs: number
+  /** The fraction of messages in rooms for which the edge wants trace spans. */
+  readonly traceSample?: number
   /** This client's region, as detected by the edge. Empty if unknown. */
   readonly region: string
   /** The URLs of other edges, in order of preference. */
@@ -167,8 +169,8 @@ export async function readEdgeError(response: Response): Promise<EdgeError> {
 const othersKey = (url: URL, network: string) => `other edges ${url.href} ${network}`
 
 function parseInfo(body: unknown, url: URL): EdgeInfo {
-  const { version, iceServers, turn, reportEveryMs, region, relays, access, paths, attempts } = (body ??
-    {}) as Record<string, unknown>
+  const { version, iceServers, turn, reportEveryMs, traceSample, region, relays, access, paths, attempts } =
+    (body ?? {}) as Record<string, unknown>
   const { wire } = (version ?? {}) as { wire?: unknown }
   const servers = parseIceServers(iceServers)
   if (typeof wire !== 'number' || servers === undefined)
@@ -185,6 +187,7 @@ function parseInfo(body: unknown, url: URL): EdgeInfo {
     paths: parsePathInfo(paths),
     attempts: parseAttemptInfo(attempts),
     reportEveryMs: Number(reportEveryMs) || 0,
+    traceSample: Number(traceSample) || 0,
     region: isRegion(region) ? region : '',
     others: othersIn(relays, url),
     dateMs: dateIn(body as { challenge?: unknown }),

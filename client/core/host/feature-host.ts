@@ -6,6 +6,7 @@
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
+import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
 import type { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ClientEvents, ConnectOptions, SendOptions, Via, Waypost } from '../api.ts'
 import type { Endpoint, PeerId, WaypostStream } from '../base/types.ts'
@@ -14,6 +15,7 @@ import type { Extensions } from '../extensions.ts'
 import type { Identity, IdentityLifecycle, OpenIdentity } from '../identity/identity.ts'
 import type { Storage } from '../identity/storage.ts'
 import type { Circuit, Forward } from '../link/circuit.ts'
+import type { DeliveryCounts } from '../link/peer-link.ts'
 import type { ActiveRoom } from '../room/active-room.ts'
 import type { SelectiveRoom, SelectiveRoomOptions } from '../room/selective-room.ts'
 import type { EdgeAccess, EdgeDirectory } from './edge-directory.ts'
@@ -141,6 +143,8 @@ export interface LinkControl {
   readonly all: readonly LinkView[]
   /** Returns the link to an endpoint, or to the peer's latest endpoint. */
   of(endpoint: Endpoint | PeerId): LinkView | undefined
+  /** Returns what has been measured on the link's current path. The relay has no jitter or loss, because it is not pinged. */
+  qualityOf(endpoint: Endpoint): LinkQuality
   /** Calls the handler when a link has changed its path, or has ended. */
   onChange(handler: (endpoint: Endpoint) => void): void
   /** Opens a direct connection to an endpoint that is reachable through a room or a circuit. */
@@ -159,22 +163,18 @@ export interface LinkControl {
   rtcConfiguration(): Promise<RTCConfiguration>
   /** Joins a hidden room in which the feature chooses the members to connect to. */
   joinRoom(options: SelectiveRoomOptions): SelectiveRoom
-  /** The rooms that this client is in, with its links to their members. */
+  /** The rooms that this client is in, including the groups of topic meshes, with its links to their members. */
   readonly rooms: readonly RoomLinks[]
 }
 
-/** A snapshot of how the client uses its links. Times are readings of `nowMs`. */
-export interface LinkActivity {
+/** A snapshot of how the client uses its links. Times are readings of `nowMs`, and counts are totals since the client started. */
+export interface LinkActivity extends Readonly<DeliveryCounts> {
   /** When this client last sent an unreliable message. */
   readonly datagramAtMs: number
   /** When the application last sent a message in a room. */
   readonly messageAtMs: number
   /** True while a feature has latency-sensitive traffic of its own, such as a call. */
   readonly isRealtime: boolean
-  /** How many messages the links have delivered since the client started. */
-  readonly delivered: number
-  /** How many messages the links have given up on since the client started. */
-  readonly failed: number
 }
 
 export interface LinkView {
@@ -196,7 +196,7 @@ export interface RoomLinks {
   sendToEdge(bytes: Uint8Array): void
 }
 
-export interface RoomLink {
+export interface RoomLink extends LinkQuality {
   readonly peer: PeerId
   /** The number by which the edge identifies the peer within this room. */
   readonly address: number

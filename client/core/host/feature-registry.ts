@@ -23,7 +23,7 @@ import type { Relay } from '../link/relay-path.ts'
 import { BLOCKED } from '../room/blocked-peers.ts'
 import { edgeAccess, edgeDirectory } from './edge-directory.ts'
 import type { FeatureHost, RoomControl } from './feature-host.ts'
-import { linkControl } from './link-control.ts'
+import { attachMeter, linkControl } from './link-control.ts'
 import { roomAccess } from './room-access.ts'
 
 interface HeldMessages {
@@ -126,6 +126,7 @@ class FeatureRegistry implements ClientFeatures {
     this.#clock = new EdgeClock(client.parts.edges, this.#closing.signal)
     this.#early = new EarlyMessages(client)
     for (const link of client.links.all.values()) if (isForFeatures(link)) this.#connected.add(link)
+    client.links.all.forEach(attachMeter)
     if (client.isClosed) this.abort() // The client closed while the features were still loading.
   }
 
@@ -229,6 +230,7 @@ class FeatureRegistry implements ClientFeatures {
 
   /** Notifies all features when an endpoint connected or disconnected. */
   linkChanged(link: PeerLink): void {
+    attachMeter(link)
     if (link.isVisible) this.#early.release(link)
     for (const handler of this.#linkHandlers) handler(link)
     const isConnected = isForFeatures(link) && !link.isClosed

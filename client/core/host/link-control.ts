@@ -1,11 +1,14 @@
 // Implements `LinkControl`, through which features inspect and manage a client's links.
 
+import { LinkMeter, type LinkQuality } from '../../../protocol/core/link/link-meter.ts'
+import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
 import { encodeFeatureMessage } from '../../../protocol/core/wire/feature-message.ts'
+import { nowMs } from '../base/clock.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { WaypostClient } from '../client.ts'
 import { Circuit } from '../link/circuit.ts'
 import type { PeerLink } from '../link/peer-link.ts'
-import type { ActiveRoom } from '../room/active-room.ts'
+import type { RoomConnection } from '../room/room-connection.ts'
 import { keepingLinks, SelectiveRoom } from '../room/selective-room.ts'
 import type { LinkControl, LinkView, RoomLinks } from './feature-host.ts'
 
@@ -36,6 +39,7 @@ export function linkControl(
       const link = typeof endpoint === 'string' ? links.of(endpoint) : find(endpoint)
       return link && viewOf(link, client)
     },
+    qualityOf: (endpoint) => qualityOf(find(endpoint)),
     onChange,
     connect: (endpoint) => find(endpoint)?.connect(),
     reveal: (endpoint) => find(endpoint) && links.reveal(endpoint),
@@ -64,12 +68,37 @@ export function linkControl(
       (await links.loadDirect())?.rtcConfiguration() ?? { iceTransportPolicy: 'relay' },
     joinRoom: (options) => new SelectiveRoom(options, client),
     get rooms() {
-      const joined = [...client.rooms.values()].filter(
-        ({ connection }) => connection.machine.address !== undefined,
-      )
+      const groups = [...client.connections].filter(({ name }) => name.startsWith(GROUP_PREFIX))
+      const all = [...[...client.rooms.values()].map(({ connection }) => connection), ...groups]
+      const joined = all.filter(({ machine }) => machine.address !== undefined)
       return joined.map((room) => roomLinks(room, client, feature))
     },
   }
+}
+
+/** The errors that count against a link's reliability. One with a `cause` is a rejection by the peer, which the link did deliver. */
+const LINK_FAILURES = ['timeout', 'peer-unreachable']
+
+/** Starts measuring the link's reliability and bandwidth, unless that has already been done. */
+export function attachMeter(link: PeerLink): void {
+  if (link.meter !== undefined) return
+  const meter = new LinkMeter()
+  link.meter = {
+    read: () => meter.qualityOn(link.via),
+    track(bytes, sending) {
+      meter.sent(bytes, nowMs())
+      sending.then(
+        (via) => meter.settled(bytes, via, nowMs()),
+        ({ code, cause }) =>
+          meter.settled(bytes, LINK_FAILURES.includes(code) && !cause ? 'failed' : 'cancelled', nowMs()),
+      )
+    },
+  }
+}
+
+function qualityOf(link: PeerLink | undefined): LinkQuality {
+  const { jitterMs, loss } = link?.via === 'direct' ? link.status : {}
+  return { jitterMs, loss, ...link?.meter?.read() }
 }
 
 function viewOf(link: PeerLink, { links, rooms, connections, streams }: WaypostClient): LinkView {
@@ -88,8 +117,8 @@ function viewOf(link: PeerLink, { links, rooms, connections, streams }: WaypostC
   }
 }
 
-function roomLinks({ name, connection }: ActiveRoom, { links }: WaypostClient, feature: string): RoomLinks {
-  const { machine } = connection
+function roomLinks(connection: RoomConnection, { links }: WaypostClient, feature: string): RoomLinks {
+  const { name, machine } = connection
   return {
     name,
     links: [...links.all.values()].flatMap((link) => {
@@ -97,7 +126,8 @@ function roomLinks({ name, connection }: ActiveRoom, { links }: WaypostClient, f
       const member = machine.canReach(connectionId) ? machine.roster.of(connectionId) : undefined
       if (member === undefined) return []
       const { id: peer, roundTripMs } = link
-      return [{ peer, address: member.address, via: link.isReachable ? link.via : undefined, roundTripMs }]
+      const via = link.isReachable ? link.via : undefined
+      return [{ peer, address: member.address, via, roundTripMs, ...qualityOf(link) }]
     }),
     sendToEdge: (bytes) => {
       machine.outgoing.push(encodeFeatureMessage({ feature, bytes }), true)

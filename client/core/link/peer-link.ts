@@ -9,6 +9,7 @@ import { isReservedName } from '../../../protocol/core/base/names.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
+import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
 import {
   type LinkEffect,
   type LinkInput,
@@ -38,6 +39,11 @@ interface Delivery {
 export interface DeliveryCounts {
   delivered: number
   failed: number
+  /** Number of reliable messages received. */
+  received: number
+  /** Bytes of all frames before encryption, including acknowledgements, pings and retransmissions. */
+  sentBytes: number
+  receivedBytes: number
 }
 
 /** The messages that a link is delivering, each with the promise that its sender is waiting for. */
@@ -202,6 +208,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
   /** True if the endpoint's latest departure from a room was not caused by a lost connection. */
   hasLeft = false
   datagramAtMs = 0
+  /** Measures reliability and bandwidth. It is attached when the features load, so that its code is not in a page's first script. */
+  meter: { track(bytes: number, sending: Promise<LinkVia>): void; read(): LinkQuality } | undefined
 
   constructor(options: PeerLinkOptions, listener: LinkListener) {
     this.id = options.endpoint.id
@@ -308,11 +316,13 @@ export class PeerLink implements Endpoint, ConnectableLink {
     if (lane !== 'service') this.connect()
     else if (!this.isReachable) this.secure.want()
     const deadlineMs = nowMs() + timeoutMs
-    return this.#deliveries.begin(
+    const sending = this.#deliveries.begin(
       signal,
       (token) => this.#runner.dispatch({ kind: 'send', token, lane, data: bytes, deadlineMs, priority }),
       (token) => this.#runner.dispatch({ kind: 'cancel', token }),
     )
+    this.meter?.track(bytes.length, sending)
+    return sending
   }
 
   sendDatagram(data: Uint8Array): void {
@@ -361,6 +371,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
         this.#negotiation?.status ?? (off === undefined ? { state: 'idle' } : { state: 'off', reason: off }),
       roundTripMs: { direct: link.roundTripMs('webrtc'), relay: link.roundTripMs('relay') },
       ...link.directQuality,
+      ...this.meter?.read(),
       waitingMessages: link.waitingMessages,
       unacknowledgedBytes: link.bytesInFlight,
       isOfFeature: !this.isVisible,
@@ -378,6 +389,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   #perform(effect: LinkEffect): void {
     switch (effect.kind) {
       case 'transmit':
+        for (const { length } of effect.frame) this.#options.counts.sentBytes += length
         return this.secure.transmit(effect.path, effect.channel, effect.frame)
       case 'deliver':
         return this.#deliver(effect)
@@ -408,6 +420,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   }
 
   #deliver({ lane, data, via, ticket }: Extract<LinkEffect, { kind: 'deliver' }>): void {
+    this.#options.counts.received++
     const bytes = data.length // Read the length now, so that the closures do not retain the data.
     const consumed = () => this.#runner.dispatch({ kind: 'consumed', lane, bytes })
     if (lane === 'streams' || lane === 'service')
@@ -434,6 +447,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   #secureListener(): SecureLinkListener {
     return {
       frame: (path, bytes) => {
+        this.#options.counts.receivedBytes += bytes.length
         this.#runner.dispatch({ kind: 'frame', path, bytes })
         this.#relayWorks()
       },

@@ -544,6 +544,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     throw new WaypostError('peer-unreachable', `the peer ${id ?? userId} is not in the room '${this.room}'`)
   }
 
+  get tracer() {
+    return this.#client.features?.extensions
+  }
+
   dropped(reason: DropReason): void {
     this.#client.dropped(reason)
   }

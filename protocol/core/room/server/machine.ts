@@ -115,7 +115,7 @@ export type RoomEffect =
   /** Send the frame to all other members. If `lossy` is set, skip those that have too many unread bytes. */
   | { readonly kind: 'sendAll'; readonly except: Member; readonly frame: Uint8Array; readonly lossy: boolean }
   /** Remove the member. With a `code`, send it a refusal and close its socket. */
-  | ({ readonly kind: 'remove'; readonly member: Member } & RemovalNotice)
+  | ({ readonly kind: 'remove'; readonly member: Member; readonly reason: LeftReason } & RemovalNotice)
   | { readonly kind: 'reduceUnread'; readonly member: Member; readonly bytes: number }
   /** Send the member a new pass. */
   | { readonly kind: 'renewPass'; readonly member: Member }
@@ -262,7 +262,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   #remove(member: Member, reason: LeftReason, notice: RemovalNotice = {}): void {
     this.#departures = withDeparture(this.#recentDepartures(member), member.session)
     this.#removed.add(member)
-    this.#emit({ kind: 'remove', member, ...notice })
+    this.#emit({ kind: 'remove', member, reason, ...notice })
     const frame = encode({ kind: 'left', address: member.address, reason })
     this.#emit({ kind: 'sendAll', except: member, frame, lossy: false })
     for (const other of this.#members.all()) {

@@ -1,0 +1,62 @@
+// Measures a link's reliability and bandwidth from the messages that it sends anyway. The meter sends no probes.
+//
+// A link that sends little says nothing about its capacity. Bandwidth is therefore sampled only over intervals in which a backlog built
+// up. An interval starts with a send and ends with an acknowledgement, so it includes a round trip, and the result is a lower bound.
+
+import { KIB } from '../base/units.ts'
+import { smoothed } from './round-trip.ts'
+
+/** An interval yields a bandwidth sample only if this many bytes were unacknowledged at once. */
+const BACKLOG_BYTES = 64 * KIB
+/** While the link stays busy, an interval ends with the first acknowledgement after this time. */
+const INTERVAL_MS = 1_000
+/** Approximate number of messages over which reliability is averaged. */
+const RELIABILITY_MESSAGES = 50
+
+/** The measurements of a link. Each is undefined until it has been measured. */
+export interface LinkQuality {
+  /** The variation of round-trip times on the direct path. */
+  readonly jitterMs?: number | undefined
+  /** The fraction of recent pings on the direct path that were not answered in time. */
+  readonly loss?: number | undefined
+  /** The throughput that the current path achieved when it last had a backlog. Its capacity is at least this high. */
+  readonly bandwidthKbps?: number | undefined
+  /** The fraction of recent reliable messages that the peer acknowledged in time. */
+  readonly reliability?: number | undefined
+}
+
+type Via = 'direct' | 'relay'
+
+export class LinkMeter {
+  #reliability: number | undefined
+  #messages = 0
+  readonly #kbps: { [via in Via]?: number } = {}
+  #pendingBytes = 0
+  #interval = { sinceMs: 0, bytes: 0, peakBytes: 0 }
+
+  qualityOn(via: Via | undefined): LinkQuality {
+    return { bandwidthKbps: via && this.#kbps[via], reliability: this.#reliability }
+  }
+
+  sent(bytes: number, nowMs: number): void {
+    if (this.#pendingBytes === 0) this.#interval = { sinceMs: nowMs, bytes: 0, peakBytes: 0 }
+    this.#pendingBytes += bytes
+    this.#interval.peakBytes = Math.max(this.#interval.peakBytes, this.#pendingBytes)
+  }
+
+  /** `outcome` is the path that delivered the message, or `cancelled` if the message ended for a reason that is not the link's fault. */
+  settled(bytes: number, outcome: Via | 'failed' | 'cancelled', nowMs: number): void {
+    this.#pendingBytes -= bytes
+    if (outcome === 'cancelled') return
+    const before = this.#reliability ?? 0
+    const weight = 1 / Math.min(++this.#messages, RELIABILITY_MESSAGES)
+    this.#reliability = before + weight * (Number(outcome !== 'failed') - before)
+    if (outcome === 'failed') return
+    this.#interval.bytes += bytes
+    const { sinceMs, peakBytes, bytes: acknowledged } = this.#interval
+    if (this.#pendingBytes > 0 && nowMs - sinceMs < INTERVAL_MS) return
+    if (peakBytes >= BACKLOG_BYTES)
+      this.#kbps[outcome] = smoothed(this.#kbps[outcome], (8 * acknowledged) / Math.max(1, nowMs - sinceMs))
+    this.#interval = { sinceMs: nowMs, bytes: 0, peakBytes: this.#pendingBytes }
+  }
+}
