@@ -12,7 +12,11 @@ import { INSTALL_SCRIPTS, npmInstall, OWN_PACKAGE, testedVersion } from './tools
 /** These tools are pinned to the versions that Waypost is tested with, because npm would choose older ones when it runs on an old Node. */
 const TOOLS = ['miniflare', 'node', 'vite', 'wrangler']
 
-const TYPESCRIPT_TOOLS = ['typescript', '@types/react', '@types/react-dom']
+/** The type declarations that a TypeScript example needs for each package that it imports. */
+const TYPES: Readonly<Record<string, readonly string[]>> = {
+  partyserver: ['@cloudflare/workers-types'],
+  react: ['@types/react', '@types/react-dom'],
+}
 
 /** The secrets that the examples' servers need. */
 const SECRETS: Readonly<Record<string, readonly string[]>> = {
@@ -38,9 +42,14 @@ export function init(project: Project, example: string): void {
       'Choose a new folder: `npx waypost init my-app`.',
     )
   cpSync(source, folder, { recursive: true })
-  const tools = existsSync(join(source, 'tsconfig.json')) ? [...TOOLS, ...TYPESCRIPT_TOOLS] : TOOLS
-  writePackageJson(project, packagesImportedBy(source), tools)
-  if (existsSync(join(source, 'worker.js')) && !project.hasWorker) writeWorkerConfig(project)
+  const packages = packagesImportedBy(source)
+  const typescript = ['typescript', ...packages.flatMap((name) => TYPES[name] ?? [])]
+  writePackageJson(
+    project,
+    packages,
+    existsSync(join(source, 'tsconfig.json')) ? [...TOOLS, ...typescript] : TOOLS,
+  )
+  if (!project.hasWorker) writeWorkerConfig(project, source)
   if (example in SECRETS) ensureDevVars(folder, SECRETS[example])
   if (!existsSync(join(folder, '.gitignore')))
     writeFileSync(join(folder, '.gitignore'), `${IGNORED.join('\n')}\n`)
@@ -50,11 +59,20 @@ export function init(project: Project, example: string): void {
   process.stdout.write(`\nDone. Start the app with:\n\n${enter && `  cd ${enter}\n`}  npx waypost dev\n`)
 }
 
-/** Generates wrangler.json. The example does not include that file, because its bindings depend on the edge's features. */
-function writeWorkerConfig({ name, folder }: Project): void {
-  const assets = { directory: 'dist', run_worker_first: ['/edge', '/edge/*', '/api/*'] }
+/**
+ * Generates wrangler.json if the example in `source` has a Worker. The example does not include that file, because its bindings depend on
+ * the edge's features. Each class that the Worker defines is bound as a Durable Object.
+ */
+export function writeWorkerConfig({ name, folder }: Pick<Project, 'name' | 'folder'>, source: string): void {
+  const main = ['worker.js', 'worker.ts'].find((file) => existsSync(join(source, file)))
+  if (main === undefined) return
+  const assets = { directory: 'dist', run_worker_first: ['/edge', '/edge/*', '/api/*', '/parties/*'] }
   const edge = JSON.parse(readFileSync(join(BUILT_EDGE, 'wrangler.json'), 'utf8'))
-  const config = { name, main: 'worker.js', assets, ...edge }
+  for (const [, own = ''] of readFileSync(join(source, main), 'utf8').matchAll(/^export class (\w+)/gm)) {
+    edge.durable_objects.bindings.push({ name: own, class_name: own })
+    edge.exports[own] = { type: 'durable-object', storage: 'sqlite' }
+  }
+  const config = { name, main, assets, ...edge }
   writeFileSync(join(folder, 'wrangler.json'), `${JSON.stringify(config, null, 2)}\n`)
 }
 

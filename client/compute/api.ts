@@ -2,12 +2,19 @@
 
 import type { CallOptions, Contact, Handle, HandleEvents, On, Transfer } from '../core/index.ts'
 
+/** The part of a `Worker` from `node:worker_threads` that compute uses. */
+export interface NodeWorker {
+  on(event: 'message' | 'error' | 'exit', listener: (value: unknown) => void): unknown
+  postMessage(message: unknown): void
+  terminate(): unknown
+}
+
 export interface ComputeOptions extends CallOptions {
   /**
-   * Starts a Web Worker whose script calls `serve`. Without it, this page runs no tasks itself, but can still
+   * Starts a Web Worker, or a worker thread in Node, whose script calls `serve`. Without it, this peer runs no tasks itself, but can still
    * distribute them to peers.
    */
-  readonly worker?: () => Worker
+  readonly worker?: () => Worker | NodeWorker
   /** The maximum number of workers, which are started on demand. Default: half of the CPU cores. */
   readonly workers?: number
 }

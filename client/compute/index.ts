@@ -1,4 +1,4 @@
-// `waypost/compute`: lets the pages in a room average vectors, distribute tasks and store checkpoints.
+// `waypost/compute`: lets the peers in a room average vectors, distribute tasks and store checkpoints.
 
 import { WORKERS_MAX } from '../../protocol/compute/limits.ts'
 import { yieldToChat } from '../connections/index.ts'
@@ -26,6 +26,7 @@ export type {
   ComputeOptions,
   ComputePeer,
   MapOptions,
+  NodeWorker,
   ResultInfo,
   Round,
 } from './api.ts'

@@ -1,9 +1,10 @@
-// Runs our own tasks and those of other peers in this page's Web Workers, serving the peers round-robin.
+// Runs our own tasks and those of other peers in Web Workers or Node worker threads, serving the peers round-robin.
 
 import type { Frame } from '../../protocol/compute/frames.ts'
 import { DATA_BYTES_MAX, HEARTBEAT_MS } from '../../protocol/compute/limits.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { type Alarm, nowMs, setAlarm } from '../core/index.ts'
+import type { NodeWorker } from './api.ts'
 import type { Peers } from './peers.ts'
 
 /** Maximum number and total size of the tasks that one peer may have queued here. Further tasks are declined. */
@@ -26,7 +27,7 @@ type WorkerMessage =
   | { readonly waypost: 'threw'; readonly message: string; readonly stack?: string }
 
 interface Thread {
-  readonly worker: Worker
+  readonly worker: Worker | NodeWorker
   /** Undefined until the worker has called `serve`. */
   names?: readonly string[]
   task?: Task | undefined
@@ -35,14 +36,14 @@ interface Thread {
 
 export class WorkerPool {
   readonly #peers: Peers
-  readonly #startWorker: () => Worker
+  readonly #startWorker: () => Worker | NodeWorker
   readonly #size: number
   readonly #threads = new Set<Thread>()
   /** Each peer's queued tasks, in round-robin order. Empty queues are removed. */
   readonly #queues = new Map<string, Task[]>()
   #heartbeat: Alarm | undefined
 
-  constructor(peers: Peers, startWorker: () => Worker, size: number) {
+  constructor(peers: Peers, startWorker: () => Worker | NodeWorker, size: number) {
     this.#peers = peers
     this.#startWorker = startWorker
     this.#size = size
@@ -106,10 +107,12 @@ export class WorkerPool {
   #start(): Thread {
     const worker = this.#startWorker()
     const thread: Thread = { worker }
-    worker.addEventListener('error', ({ message = 'its script did not load' }) =>
-      this.#fail(thread, thread.names ? 'threw' : 'declined', `the worker failed: ${message}`),
-    )
-    worker.addEventListener('message', ({ data: message }: MessageEvent<WorkerMessage | undefined>) => {
+    const onFailure = (cause: string) => {
+      // A worker thread also reports its exit after we have terminated it.
+      if (this.#threads.has(thread))
+        this.#fail(thread, thread.names ? 'threw' : 'declined', `the worker failed: ${cause}`)
+    }
+    listen(worker, onFailure, (message) => {
       if (message?.waypost === undefined || !this.#threads.has(thread)) return
       if (message.waypost === 'done') this.#finish(thread, 'done', message.data)
       else if (message.waypost === 'threw') {
@@ -169,5 +172,21 @@ export class WorkerPool {
     const data =
       typeof result === 'string' ? encodeCbor([result.slice(0, 1_000).toWellFormed()], 'message') : result
     this.#peers.send(from, { kind: 'result', job, index, status, data })
+  }
+}
+
+/** Subscribes to the events of either kind of worker. */
+function listen(
+  worker: Worker | NodeWorker,
+  onFailure: (cause: string) => void,
+  onMessage: (message: WorkerMessage | undefined) => void,
+): void {
+  if ('on' in worker) {
+    worker.on('error', (error) => onFailure(String(error)))
+    worker.on('exit', (code) => onFailure(`it exited with code ${code}`))
+    worker.on('message', (message) => onMessage(message as WorkerMessage | undefined))
+  } else {
+    worker.addEventListener('error', ({ message = 'its script did not load' }) => onFailure(message))
+    worker.addEventListener('message', ({ data }) => onMessage(data))
   }
 }

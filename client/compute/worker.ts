@@ -1,4 +1,4 @@
-// `waypost/compute/worker`: runs tasks inside a Web Worker. Peers name a task and send its input, never code.
+// `waypost/compute/worker`: runs tasks inside a Web Worker or a Node worker thread. Peers name a task and send its input, never code.
 
 import { DATA_BYTES_MAX } from '../../protocol/compute/limits.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -11,28 +11,46 @@ interface Task {
 /** Task functions by name. Their inputs come from other peers, so validate them. */
 export type Tasks = Readonly<Record<string, Task['run']>>
 
+/** The worker's end of its channel to the main thread. */
+type Port = Pick<MessagePort, 'addEventListener' | 'postMessage'>
+
+/** Returns undefined on a main thread. Node's module is looked up at run time, so that bundlers see no import of it. */
+function parentPort(): Port | undefined {
+  const { process } = globalThis as { process?: { getBuiltinModule?(name: string): unknown } }
+  const threads = process?.getBuiltinModule?.('worker_threads') as { parentPort: Port | null } | undefined
+  const isWebWorker = typeof document === 'undefined' && typeof postMessage === 'function'
+  return isWebWorker ? (globalThis as unknown as Port) : (threads?.parentPort ?? undefined)
+}
+
 /**
- * Offers these tasks to the peers in the room. Call it once, in the worker's script.
+ * Offers these tasks to the peers in the room. Call it once, in the worker's script. The same script works in browsers and in Node.
  *
  * @example
  * serve({ square: (x) => x * x })
  */
 export function serve(tasks: Tasks): void {
-  if (typeof document !== 'undefined' || typeof postMessage !== 'function')
-    throw new TypeError('serve: call it in a Web Worker, and pass that worker to openCompute')
+  const port = parentPort()
+  if (port === undefined)
+    throw new TypeError(
+      'serve: call it in a Web Worker or a worker thread, and pass that worker to openCompute',
+    )
   if (typeof tasks !== 'object' || Object.values(tasks ?? [0]).some((task) => typeof task !== 'function'))
     throw new TypeError('serve: expected an object of functions, as in serve({ square: (x) => x * x })')
-  addEventListener('message', async ({ data: request }) => {
+  port.addEventListener('message', async ({ data: request }) => {
     if (request?.waypost !== 'task') return
     try {
       const result = await tasks[request.name]?.(decodeCbor(request.data)[0])
       const data = encodeCbor([result], 'the result')
       if (data.length > DATA_BYTES_MAX)
         throw new RangeError(`the result is larger than ${DATA_BYTES_MAX} bytes`)
-      postMessage({ waypost: 'done', data }, { transfer: [data.buffer] })
+      port.postMessage({ waypost: 'done', data }, [data.buffer])
     } catch (error) {
-      postMessage({ waypost: 'threw', message: String(error), stack: (error as Error | undefined)?.stack })
+      port.postMessage({
+        waypost: 'threw',
+        message: String(error),
+        stack: (error as Error | undefined)?.stack,
+      })
     }
   })
-  postMessage({ waypost: 'serving', names: Object.keys(tasks) })
+  port.postMessage({ waypost: 'serving', names: Object.keys(tasks) })
 }

@@ -7,10 +7,12 @@ import {
   type ConnectionSettings,
   DEFAULTS,
   NUMBERS,
+  RANGES,
   RATES,
 } from '../../protocol/connections/settings.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { PATH_SILENCE_MS } from '../../protocol/core/link/limits.ts'
 import {
   type Contact,
   checkChoice,
@@ -52,6 +54,14 @@ export function changedSettings(
   for (const [low, high] of ORDERED)
     if (changed[low] > changed[high])
       throw new RangeError(`configure: ${low} (${changed[low]}) must not exceed ${high} (${changed[high]})`)
+  for (const [name, [min, max]] of Object.entries(RANGES)) {
+    const value = changed[name as keyof typeof RANGES]
+    if (value < min || value > max)
+      throw new RangeError(`configure: ${name} must be from ${min} to ${max}, not ${value}`)
+  }
+  // Otherwise a healthy but idle link would be suspected, or even closed, between two pings.
+  if (changed.suspectMs < changed.pingIntervalMs + PATH_SILENCE_MS)
+    throw new RangeError(`configure: suspectMs must exceed pingIntervalMs by at least ${PATH_SILENCE_MS}`)
   if (changed.degreeHigh > DEGREE_MAX)
     throw new RangeError(`configure: degreeHigh must be at most ${DEGREE_MAX}`)
   return changed
@@ -135,6 +145,7 @@ export class Connections {
 
   configure(changes: Partial<ConnectionSettings>): void {
     Object.assign(this.settings, changedSettings(this.settings, changes))
+    this.host.links.configure(this.settings)
     this.pool.configured()
     for (const overlay of this.overlays.values()) overlay.configured()
   }

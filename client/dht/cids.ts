@@ -5,7 +5,7 @@ import { CID } from 'multiformats/cid'
 import { create } from 'multiformats/hashes/digest'
 import { type BlockName, isHashCode } from '../../protocol/dht/block-exchange/frames.ts'
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
-import { SHA2_256 } from '../../protocol/dht/types.ts'
+import { type HashCode, SHA2_256 } from '../../protocol/dht/types.ts'
 
 export const RAW = 0x55
 export const DAG_PB = 0x70
@@ -33,8 +33,8 @@ export function tryAddress(cid: CID): ContentAddress | undefined {
   return { cid, codec: cid.code, block: { code, digest } }
 }
 
-export function sha256Cid(codec: number, digest: Uint8Array): CID {
-  return CID.createV1(codec, create(SHA2_256, digest))
+export function cidOf(codec: number, digest: Uint8Array, code: HashCode = SHA2_256): CID {
+  return CID.createV1(codec, create(code, digest))
 }
 
 function parsed(what: string, value: unknown): CID {

@@ -7,7 +7,9 @@ import { UnixFS } from 'ipfs-unixfs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
-import { type ContentAddress, DAG_PB, RAW, sha256Cid, tryAddress } from './cids.ts'
+import { digestOf } from '../../protocol/dht/crypto/digest.ts'
+import { type HashCode, SHA2_256 } from '../../protocol/dht/types.ts'
+import { type ContentAddress, cidOf, DAG_PB, RAW, tryAddress } from './cids.ts'
 
 /**
  * Content is split into blocks of this size. It matches the default of IPFS tools, so the same content gets the same CID. A
@@ -47,10 +49,11 @@ export async function buildTree(
   bytes: Uint8Array,
   progressed: (bytes: number) => void,
   signal: AbortSignal,
+  code: HashCode = SHA2_256,
 ): Promise<FileTree> {
   const blocks: Block[] = []
   const block = async (codec: number, content: Uint8Array): Promise<Branch> => {
-    const address = tryAddress(sha256Cid(codec, await hash.sha256(content))) as ContentAddress
+    const address = tryAddress(cidOf(codec, await digestOf(hash, code, content), code)) as ContentAddress
     blocks.push({ address, bytes: content })
     return { address, contentBytes: content.length, treeBytes: content.length }
   }

@@ -1,5 +1,8 @@
 // The settings that an application can change with `configure()`, and their defaults.
 
+import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS } from '../core/link/limits.ts'
+import { PATH_PING_MS } from '../core/link/path-health.ts'
+
 export const CHOICES = {
   /**
    * A `full` peer forwards messages for others, and a `light` peer does not. `auto` selects `light` on phones, in data saver mode and in
@@ -44,6 +47,12 @@ export const NUMBERS = {
   connectTimeoutMs: 18_000,
   /** A link that neither side holds or uses is closed after this time. */
   idleMs: 60_000,
+  /** A direct link is pinged after this much silence. A longer interval saves battery, but a dead peer on an idle link is noticed later. */
+  pingIntervalMs: PATH_PING_MS,
+  /** Once this many messages are waiting for one peer, further messages of the application fail with `queue-full`. */
+  queueMessagesMax: LINK_QUEUE_MESSAGES_MAX,
+  /** How long a room-wide message waits on the link to a slow member, who then gets `missed`. It always waits for the call's `timeoutMs`. */
+  messageTtlMs: LINK_TTL_MS,
   /** A link is suspected of having failed after `suspectMs` of silence from the peer, and counts as failed after `failMs`. */
   suspectMs: 5_000,
   failMs: 15_000,
@@ -59,6 +68,16 @@ export const NUMBERS = {
   messagesPerSecond: 400,
   messagesBurst: 800,
 }
+
+/**
+ * The ranges within which docs/guarantees.md holds. The queue can only shrink, because memory bounds and the lifetime of unused links are
+ * derived from the defaults. It also counts stream data and internal messages, so a tiny queue would refuse sends on a healthy link.
+ */
+export const RANGES = {
+  pingIntervalMs: [500, 30_000],
+  queueMessagesMax: [100, LINK_QUEUE_MESSAGES_MAX],
+  messageTtlMs: [1_000, LINK_TTL_MS],
+} as const
 
 type Choices = { [Name in keyof typeof CHOICES]: (typeof CHOICES)[Name][number] }
 

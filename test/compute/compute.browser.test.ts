@@ -1,8 +1,10 @@
 // Tests compute in Chromium, with real Web Workers and direct links. long-runs.ts runs the same scenarios with eight pages.
 
+import { Worker } from 'node:worker_threads'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
+import { openCompute } from '../../client/compute/index.ts'
 import { TestBrowser } from '../support/browser.ts'
-import { newRoom } from '../support/clients.ts'
+import { newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { allMet, mapTogether, openComputeIn, trainTogether } from './pages.ts'
 
@@ -24,6 +26,36 @@ it('trains a model across pages while one is killed and another joins late', { t
   expect(result.distinctModels).toBe(1)
   expect(Math.min(...result.lastAccuracies)).toBeGreaterThan(0.95)
   expect(result.lateFromRound).toBeGreaterThan(5)
+})
+
+it('runs one job from one task file on a page and a Node peer, whichever of them starts it', {
+  tags: ['slow'],
+}, async () => {
+  const where = joining()
+  const page = await browser.page()
+  await openComputeIn(page, where)
+  const room = await (await openClient(edge.url)).join(where.room)
+  const worker = () => new Worker(new URL('./tasks.ts', import.meta.url), { execArgv: [] })
+  const server = await openCompute(room, { worker, workers: 1 })
+  await allMet([page])
+  await expect.poll(() => server.peers.length).toBe(1)
+
+  const inputs = Array<number>(12).fill(100)
+  const fromPage = () =>
+    page.evaluate((inputs) => computing.compute.map(inputs, 'platform', { copies: 1 }), inputs)
+  const fromServer = () => server.map(inputs, 'platform', { copies: 1 })
+  // A worker that starts slowly can miss a whole job, so each side repeats its job until both platforms have contributed.
+  for (const job of [fromPage, fromServer])
+    await expect.poll(async () => new Set(await job())).toEqual(new Set(['browser', 'node']))
+
+  const means = await Promise.all([
+    page.evaluate(async () => [...(await computing.compute.average([1, 10], { compress: false }))]),
+    server.average([3, 30], { compress: false }).then((mean) => [...mean]),
+  ])
+  expect(means).toEqual([
+    [2, 20],
+    [2, 20],
+  ])
 })
 
 it('keeps a page responsive while it trains alone', async () => {

@@ -1,5 +1,6 @@
 // Tests `waypost/compute` in Node against a real edge: arguments, exact means, checkpoints and malicious members.
 
+import { Worker } from 'node:worker_threads'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { type Compute, openCompute } from '../../client/compute/index.ts'
 import type { PeerId } from '../../client/core/base/types.ts'
@@ -43,6 +44,42 @@ it("returns the caller's vector when it has no peers, and rejects once the room 
   expect([...(await all[0].average([0.1, 1e6]))]).toEqual([Math.fround(0.1), 1e6])
   await rooms[0]!.close()
   expect(await codeOf(all[0].average([1]))).toBe('closed')
+})
+
+it('runs tasks in worker threads, replaces a thread that exits or is stopped, and ends all threads with the client', {
+  tags: ['slow'],
+}, async () => {
+  const { clients, rooms } = await openRoom(edge.url, [{}, {}])
+  const threads: Worker[] = []
+  const worker = () => {
+    threads.push(new Worker(new URL('./tasks.ts', import.meta.url), { execArgv: [] }))
+    return threads.at(-1)!
+  }
+  await openCompute(rooms[0]!, { worker, workers: 1 })
+  const owner = await openCompute(rooms[1]!)
+  await expect.poll(() => owner.peers.length).toBe(1)
+  const map = (task: string, input: unknown, timeoutMs = 60_000) =>
+    owner.map([input], task, { copies: 1, timeoutMs })
+
+  expect(await map('square', [7, 0])).toEqual([49])
+  await expect(map('fail', 0)).rejects.toThrow('RangeError: no such number')
+  expect(await codeOf(map('spin', 0, 300))).toBe('timeout')
+  await expect(map('exit', 0)).rejects.toThrow('the worker failed: it exited with code 3')
+  const large = new Float32Array(300_000).fill(2)
+  expect(((await map('echo', large))[0] as Float32Array).at(-1)).toBe(2)
+  await clients[0]!.close()
+  await expect.poll(() => threads.filter(({ threadId }) => threadId !== -1)).toEqual([])
+})
+
+it.each([
+  ['throw new Error("a typo")', 'the worker failed: Error: a typo'],
+  ['', 'the worker failed: it exited with code 0'],
+])('explains why a worker thread with the script %j cannot run tasks', async (script, message) => {
+  const { rooms } = await openRoom(edge.url, [{}])
+  const compute = await openCompute(rooms[0]!, {
+    worker: () => new Worker(script, { eval: true, execArgv: [] }),
+  })
+  await expect(compute.map([1], 'square')).rejects.toThrow(message)
 })
 
 it('makes bulk streams yield to chat messages until compute closes', async () => {

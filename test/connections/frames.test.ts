@@ -74,6 +74,10 @@ describe('configure', () => {
     [{ failMs: Number.POSITIVE_INFINITY }, 'failMs must be finite'],
     [{ degreeHigh: 13 }, 'degreeHigh must be at most 12'],
     [{ degree: 10 }, 'degree (10) must not exceed degreeHigh (8)'],
+    [{ pingIntervalMs: 100 }, 'pingIntervalMs must be from 500 to 30000, not 100'],
+    [{ pingIntervalMs: 4_000 }, 'suspectMs must exceed pingIntervalMs by at least 1500'],
+    [{ queueMessagesMax: 10_001 }, 'queueMessagesMax must be from 100 to 10000'],
+    [{ messageTtlMs: 300_001 }, 'messageTtlMs must be from 1000 to 300000'],
     [{ supernodes: ['bob'] }, 'must be an array of peer ids'],
     [{ mode: 'ligt' }, "Did you mean 'light'?"],
   ])('refuses %j', (changes, message) => {

@@ -7,7 +7,7 @@ import { fixedSize } from 'ipfs-unixfs-importer/chunker'
 import { balanced } from 'ipfs-unixfs-importer/layout'
 import { CID } from 'multiformats/cid'
 import { describe, expect, it } from 'vitest'
-import { type ContentAddress, contentAddressOf, DAG_PB, RAW, sha256Cid } from '../../client/dht/cids.ts'
+import { type ContentAddress, cidOf, contentAddressOf, DAG_PB, RAW } from '../../client/dht/cids.ts'
 import { CONTENT_BYTES_MAX, readDag } from '../../client/dht/dag-reader.ts'
 import { BLOCK_CHUNK_BYTES, type Block, buildTree, NODE_LINKS, readNode } from '../../client/dht/unixfs.ts'
 import { WaypostError } from '../../client/index.ts'
@@ -31,7 +31,7 @@ class Shelf {
   }
 
   async node(codec: number, bytes: Uint8Array): Promise<ContentAddress> {
-    const address = contentAddressOf('test', sha256Cid(codec, await hash.sha256(bytes)))
+    const address = contentAddressOf('test', cidOf(codec, await hash.sha256(bytes)))
     this.put([{ address, bytes }])
     return address
   }

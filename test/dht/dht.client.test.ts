@@ -4,9 +4,11 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { blake3 } from '@noble/hashes/blake3.js'
 import { CID } from 'multiformats/cid'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { identitiesIn } from '../../client/core/identity/identity-manager.ts'
+import { cidOf, RAW } from '../../client/dht/cids.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -77,6 +79,46 @@ describe('DHT', () => {
     )
     expect(told).toEqual([{ bytes: 40_000, total: 40_000 }])
     expect(same(await alice.dht.get(CID.parse(cid)), bytes)).toBe(true)
+  })
+
+  it('makes BLAKE3 CIDs for a single value, a single block and a tree of blocks, which another peer can get()', async () => {
+    const [alice, bob] = (await openPeers(edge.url, 2)) as [DhtPeer, DhtPeer]
+    for (const length of [1_000, 100_000, 600_000]) {
+      const bytes = noise(length, 33)
+      const cid = CID.parse(await alice.dht.put(bytes, { hash: 'blake3' }))
+      expect(cid.multihash.code).toBe(0x1e)
+      if (cid.code === 0x55) expect(same(cid.multihash.digest, blake3(bytes))).toBe(true)
+      expect(same(await bob.dht.get(cid), bytes)).toBe(true)
+    }
+    await expect(alice.dht.put(noise(1, 1), { hash: loosely('md5') })).rejects.toThrow(/put: hash/)
+  })
+
+  it('finds other peers by capability, until they withdraw it', async () => {
+    const [alice, bob, carol] = [await connects(), await connects(), await connects()]
+    const find = async (capability: string) =>
+      (await carol.dht.peers({ capability })).map(({ peer }) => peer).sort()
+    await alice.dht.announce({ capabilities: ['gpu', 'cache/1'], rooms: ['farm'] })
+    await bob.dht.announce({ capabilities: ['gpu'] })
+    await carol.dht.announce({ capabilities: ['gpu'] })
+    expect(await find('gpu')).toEqual([alice.id, bob.id].sort())
+    expect(await carol.dht.peers({ capability: 'gpu', limit: 1 })).toHaveLength(1)
+    expect(await carol.dht.peers({ capability: 'cache/1' })).toMatchObject([
+      { peer: alice.id, rooms: ['farm'] },
+    ])
+    expect(await find('unheard-of')).toEqual([])
+    await alice.dht.announce({ capabilities: ['cache/1'] })
+    // The edge's Worker isolate caches the announcement for a few seconds.
+    await expect.poll(() => find('gpu')).toEqual([bob.id])
+    await expect(find('GPU')).rejects.toThrow(RangeError)
+  })
+
+  it('skips a peer that is listed under a capability but has no announcement', async () => {
+    const [alice, mallory, carol] = [await connects(), await connects(), await connects()]
+    await alice.dht.announce({ capabilities: ['archive'] })
+    const listing = cidOf(RAW, await hash.sha256(new TextEncoder().encode('waypost/1 capability archive')))
+    await mallory.dht.provide(listing)
+    expect(await carol.dht.providers(listing)).toHaveLength(2)
+    expect(await carol.dht.peers({ capability: 'archive' })).toMatchObject([{ peer: alice.id }])
   })
 
   it('rejects lookups of unknown keys with `not-found`, and lists no providers for them', async () => {

@@ -2,21 +2,12 @@
 // to be installed.
 
 import { execFile, spawn } from 'node:child_process'
-import {
-  cpSync,
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  rmSync,
-  symlinkSync,
-  writeFileSync,
-} from 'node:fs'
+import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
+import { writeWorkerConfig } from '../../cli/init.ts'
 import { root } from '../../scripts/paths.ts'
-import { readJson } from '../project/repository-files.ts'
 import { freePort } from '../support/local-edge.ts'
 
 const CLI = join(root, 'dist/cli/index.js')
@@ -33,9 +24,7 @@ export class ExampleApp {
     symlinkSync(root, join(modules, 'waypost'))
     for (const name of readdirSync(join(root, 'node_modules')).filter((each) => !each.startsWith('.')))
       symlinkSync(join(root, 'node_modules', name), join(modules, name))
-    if (!existsSync(join(this.folder, 'worker.js'))) return
-    const config = { ...readJson('dist/edge/wrangler.json'), name: example, main: 'worker.js' }
-    this.write('wrangler.json', JSON.stringify({ ...config, assets: { directory: 'dist' } }))
+    writeWorkerConfig({ name: example, folder: this.folder }, this.folder)
   }
 
   write(name: string, text: string): void {

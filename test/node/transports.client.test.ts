@@ -4,6 +4,8 @@ import { createHash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { connect as connectTcp, Server, type Socket } from 'node:net'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
+import { configure } from '../../client/connections/index.ts'
+import { hostOf, nowMs } from '../../client/core/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { connect, type NodeOptions, nodeStatus } from '../../client/node.ts'
 import { frameHeader } from '../../protocol/node/frames.ts'
@@ -47,6 +49,22 @@ function watchAccepted(refuses = false): Socket[] {
   onTestFinished(() => spy.mockRestore())
   return sockets
 }
+
+it('keeps an idle link quiet for pingIntervalMs, and applies a shorter interval at once', {
+  tags: ['slow'],
+}, async () => {
+  const [ada, bob] = await meet({}, {})
+  await areDirect('tcp', ada, bob)
+  // These are the values of the PolyTorus design.
+  const settings = { pingIntervalMs: 30_000, suspectMs: 60_000, failMs: 120_000, connectTimeoutMs: 30_000 }
+  for (const waypost of [ada, bob]) await configure(waypost, settings)
+  const { links } = hostOf(ada, 'test')
+  const silentMs = () => nowMs() - (links.of(bob.id)?.receivedAtMs ?? Number.NaN)
+  await expect.poll(silentMs).toBeGreaterThan(5_000)
+  await configure(ada, { pingIntervalMs: 500 })
+  await expect.poll(silentMs).toBeLessThan(2_000)
+  expect(await viaBetween(ada, bob)).toBe('direct')
+})
 
 const digestOf = (bytes: Uint8Array) => createHash('sha256').update(bytes).digest('hex')
 

@@ -20,6 +20,7 @@ import type { ActiveRoom } from '../room/active-room.ts'
 import type { SelectiveRoom, SelectiveRoomOptions } from '../room/selective-room.ts'
 import type { EdgeAccess, EdgeDirectory } from './edge-directory.ts'
 import type { RoomAccess } from './room-access.ts'
+import type { LinkSettings } from '../../../protocol/core/link/limits.ts'
 
 export interface FeatureHost {
   /** The client as the application sees it. A feature passes it to the features that it is built on. */
@@ -141,6 +142,8 @@ export interface LinkControl {
   /** True if the edge checks access. In that case, assume that a peer has no rights until a room has reported them. */
   readonly isEdgeClosed: boolean
   readonly all: readonly LinkView[]
+  /** Applies validated settings to all current and future links. */
+  configure(settings: LinkSettings): void
   /** Returns the link to an endpoint, or to the peer's latest endpoint. */
   of(endpoint: Endpoint | PeerId): LinkView | undefined
   /** Returns what has been measured on the link's current path. The relay has no jitter or loss, because it is not pinged. */

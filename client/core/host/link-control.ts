@@ -41,6 +41,10 @@ export function linkControl(
     },
     qualityOf: (endpoint) => qualityOf(find(endpoint)),
     onChange,
+    configure: ({ queueMessagesMax, messageTtlMs, pingIntervalMs }) => {
+      Object.assign(links.settings, { queueMessagesMax, messageTtlMs, pingIntervalMs })
+      for (const link of links.all.values()) link.wake()
+    },
     connect: (endpoint) => find(endpoint)?.connect(),
     reveal: (endpoint) => find(endpoint) && links.reveal(endpoint),
     close: (endpoint) => {

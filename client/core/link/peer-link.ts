@@ -8,14 +8,9 @@ import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
-import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
+import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS, type LinkSettings } from '../../../protocol/core/link/limits.ts'
 import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
-import {
-  type LinkEffect,
-  type LinkInput,
-  LinkMachine,
-  type ReadPosition,
-} from '../../../protocol/core/link/machine.ts'
+import { type LinkEffect, type LinkInput, LinkMachine, type ReadPosition } from '../../../protocol/core/link/machine.ts'
 import { DATAGRAMS_HELD_MAX, DATAGRAMS_HELD_MS } from '../../../protocol/core/session/key-exchange/limits.ts'
 import { DIRECT_WAITS_MS } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { DeclineReason, Rejection } from '../../../protocol/core/wire/frame-registry.ts'
@@ -153,6 +148,7 @@ export interface PeerLinkOptions {
   /** True on exactly one side. It decides whose handshake and whose offer wins if both sides start at once. */
   readonly isFirst: boolean
   readonly counts: DeliveryCounts
+  readonly settings: LinkSettings
   /** The position up to which an earlier link to this endpoint had received messages. */
   readonly resumeAt: ReadPosition | undefined
   makeSecure(listener: SecureLinkListener): SecureLink
@@ -182,6 +178,7 @@ export interface LinkSendOptions {
 export class PeerLink implements Endpoint, ConnectableLink {
   readonly id: PeerId
   readonly connectionId: string
+  readonly settings: LinkSettings
   /** True once the application is in a room with the endpoint. Until then, only features use the link. */
   isVisible = false
   /** The rights that apply while the endpoint is in none of the application's rooms. */
@@ -214,6 +211,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   constructor(options: PeerLinkOptions, listener: LinkListener) {
     this.id = options.endpoint.id
     this.connectionId = options.endpoint.connectionId
+    this.settings = options.settings
     this.#options = options
     this.#listener = listener
     this.#link = new LinkMachine(newEpoch(), { needsVerdicts: true, resumeAt: options.resumeAt })
@@ -311,8 +309,10 @@ export class PeerLink implements Endpoint, ConnectableLink {
   /** Resolves when the endpoint has the message. Rejects with `queue-full` if too many messages are queued. */
   async send(lane: Lane, bytes: Uint8Array, options: LinkSendOptions = {}): Promise<LinkVia> {
     const { priority = 'normal', timeoutMs = LINK_TTL_MS, signal } = options
-    if (lane !== 'streams' && this.#link.waitingMessages >= LINK_QUEUE_MESSAGES_MAX)
-      throw new WaypostError('queue-full', `${LINK_QUEUE_MESSAGES_MAX} messages to ${this.id} are waiting`)
+    // A lower limit applies only to the application's messages. Replies, presence and reports of missed messages must still get through.
+    const queueMax = lane === 'control' ? this.settings.queueMessagesMax : LINK_QUEUE_MESSAGES_MAX
+    if (lane !== 'streams' && this.#link.waitingMessages >= queueMax)
+      throw new WaypostError('queue-full', `${queueMax} messages to ${this.id} are waiting`)
     if (lane !== 'service') this.connect()
     else if (!this.isReachable) this.secure.want()
     const deadlineMs = nowMs() + timeoutMs
@@ -342,6 +342,11 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   networkChanged(): void {
     this.#negotiation?.dispatch({ kind: 'networkChanged' })
+    this.wake()
+  }
+
+  /** Sends whatever is due, and recomputes the link's timer. */
+  wake(): void {
     this.#runner.dispatch({ kind: 'wake' })
   }
 

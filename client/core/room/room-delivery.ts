@@ -260,7 +260,11 @@ export class RoomDelivery {
     const { member, token, stream, isRoomWide } = message
     // Each copy of a room-wide message can outlive the `send()` call, which resolves as soon as any member confirms the message.
     const pending = isRoomWide ? this.#pending.get(token) : this.#take(token)
-    const options = (!isRoomWide && pending?.options) || { priority: PRIORITIES[stream] ?? 'normal' }
+    const options = (!isRoomWide && pending?.options) || {
+      priority: PRIORITIES[stream] ?? 'normal',
+      // A copy must not expire while its caller is still waiting.
+      timeoutMs: Math.max(this.#client.links.settings.messageTtlMs, pending?.options.timeoutMs ?? 0),
+    }
     const settled = (outcome: LinkOutcome) => this.#outbox.dispatch({ kind: 'linkSettled', message, outcome })
     this.sendUnordered(member, bytes, options, 'control').then(
       (via) => {

@@ -1,6 +1,7 @@
 // Establishes direct paths to one endpoint of a peer. It runs the negotiation machine and manages the browser's connections.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import type { LinkSettings } from '../../../protocol/core/link/limits.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import { PathHealth } from '../../../protocol/core/link/path-health.ts'
 import {
@@ -23,6 +24,7 @@ import { ProfileExchange } from './profile-exchange.ts'
 export interface NegotiationLink extends Endpoint {
   /** False if only features use the link. */
   readonly isVisible: boolean
+  readonly settings: LinkSettings
   /** The secure link, which uses the direct path while it is open and receives everything that arrives on it. */
   readonly secure: {
     addPath(path: DirectPath): void
@@ -36,7 +38,7 @@ export interface NegotiationLink extends Endpoint {
 
 export class Negotiation {
   /** Tells the link whether the direct connection is healthy enough to carry messages. */
-  readonly health = new PathHealth(() => this.#prices())
+  readonly health: PathHealth
   readonly #link: NegotiationLink
   readonly #config: NegotiationConfig
   readonly #servers: IceServers
@@ -54,6 +56,7 @@ export class Negotiation {
     network: LocalNetwork,
     connector: Connector,
   ) {
+    this.health = new PathHealth(() => this.#prices(), link.settings)
     this.#connector = connector
     this.#link = link
     this.#servers = servers

@@ -23,6 +23,13 @@ export const LINK_OVERHEAD_BYTES = 64
 export const LINK_QUEUE_MESSAGES_MAX = 10_000
 /** Timeout for messages that no caller is waiting for. Such a message is abandoned if it is still unacknowledged after this time. */
 export const LINK_TTL_MS = 300_000
+/** The limits that an application can change with `configure()`, which documents and validates them. */
+export interface LinkSettings {
+  readonly queueMessagesMax: number
+  readonly messageTtlMs: number
+  /** Undefined until configured, so that its default loads with the code for direct connections. */
+  readonly pingIntervalMs?: number
+}
 /** The bounds of the retransmission timeout. The timeout starts at twice the round-trip time, and doubles each time it expires. */
 export const RESEND_MIN_MS = 500
 export const RESEND_MAX_MS = 8_000

@@ -7,10 +7,10 @@ import type { PathName } from '../base/traffic.ts'
 import { RELAY_CENTS } from '../webrtc/paths/limits.ts'
 import { PATHS, PathChoice, type PathPrices, silentAfterMs } from '../webrtc/paths/path-choice.ts'
 import type { Frame } from '../wire/frames.ts'
-import { FRAGMENT_BYTES_MAX, PATH_SILENCE_MIN_MS, PATH_SILENCE_MS } from './limits.ts'
+import { FRAGMENT_BYTES_MAX, PATH_SILENCE_MIN_MS, PATH_SILENCE_MS, type LinkSettings } from './limits.ts'
 import { smoothed } from './round-trip.ts'
 
-/** A direct path is pinged if nothing has arrived on it for this long. */
+/** By default, a direct path is pinged if nothing has arrived on it for this long. */
 export const PATH_PING_MS = 2_000
 /**
  * Streams move to the relay only after the direct path has not responded for this long. A saturated connection also looks silent, since one
@@ -55,8 +55,14 @@ export class PathHealth {
   #pendingPing: number | undefined
   #loss = 0
   readonly #choice: PathChoice
+  readonly #settings: Partial<LinkSettings>
 
-  constructor(prices: PathPrices = () => ({ webrtc: 0, relay: RELAY_CENTS })) {
+  /** `settings` is read for each decision, so a change applies to the next ping. */
+  constructor(
+    prices: PathPrices = () => ({ webrtc: 0, relay: RELAY_CENTS }),
+    settings: Partial<LinkSettings> = {},
+  ) {
+    this.#settings = settings
     this.#choice = new PathChoice(prices)
   }
 
@@ -237,6 +243,6 @@ export class PathHealth {
   #nextPingMs(): number {
     const { kind } = this.#state
     if (kind === 'silent' || kind === 'proving') return this.#pingedAtMs + PATH_SILENCE_MIN_MS
-    return Math.max(this.#receivedAtMs, this.#pingedAtMs) + PATH_PING_MS
+    return Math.max(this.#receivedAtMs, this.#pingedAtMs) + (this.#settings.pingIntervalMs ?? PATH_PING_MS)
   }
 }

@@ -1,0 +1,69 @@
+// Tests that the link settings of `configure()` take effect on links that are already open, and that the delivery guarantees hold at the
+// ends of their ranges.
+
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
+import { configure } from '../../client/connections/index.ts'
+import type { Room, Waypost } from '../../client/index.ts'
+import { codeOf, openRoom } from '../support/clients.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { reportOf } from '../support/report.ts'
+
+let edge: LocalEdge
+beforeAll(async () => {
+  edge = await LocalEdge.start()
+})
+afterAll(() => edge?.stop())
+
+/** Opens a room in which Bob's listener is stuck until `resume` is called, and fills the window of Ada's link to him. */
+async function withSlowMember() {
+  const { clients, rooms } = await openRoom(edge.url, [{}, {}])
+  const [[waypost, { id: bobId }], [ada, bob]] = [clients as [Waypost, Waypost], rooms as [Room, Room]]
+  const gate = Promise.withResolvers<void>()
+  onTestFinished(() => gate.resolve())
+  const seen = { numbers: [] as unknown[], missed: 0 }
+  bob.on('missed', () => void seen.missed++)
+  bob.channel('photos').on('message', () => gate.promise)
+  bob.channel('numbers').on('message', (number) => void seen.numbers.push(number))
+  await ada.channel('photos').send(new Uint8Array(2_200_000), { to: bobId })
+  return { waypost, ada, bob, bobId, numbers: ada.channel('numbers'), seen, resume: gate.resolve }
+}
+
+it('refuses messages beyond queueMessagesMax, delivers the accepted ones in order, and still sends replies', async () => {
+  const { waypost, ada, bob, bobId, numbers, seen, resume } = await withSlowMember()
+  await configure(waypost, { queueMessagesMax: 100 })
+  const sends = Array.from({ length: 150 }, (_, i) => codeOf(numbers.send(i, { to: bobId })))
+  expect(await sends.at(-1)).toBe('queue-full')
+  ada.channel('questions').on('message', () => 'an answer')
+  expect(await bob.channel('questions').request('anyone?', { to: waypost.id })).toBe('an answer')
+
+  resume()
+  const accepted = (await Promise.all(sends)).flatMap((code, i) => (code === 'none' ? [i] : []))
+  // One more message fits, because a link always sends a probe for whether the window has reopened.
+  expect([100, 101]).toContain(accepted.length)
+  await expect.poll(() => seen.numbers).toEqual(accepted)
+})
+
+it('tells a member that it missed a room-wide message for which its queue had no space', async () => {
+  const { waypost, numbers, seen, resume } = await withSlowMember()
+  await configure(waypost, { queueMessagesMax: 100 })
+  const sends = Array.from({ length: 150 }, (_, i) => codeOf(numbers.send(i)))
+  expect(await sends.at(-1)).toBe('queue-full')
+  resume()
+  await Promise.all(sends)
+  await expect.poll(() => seen.missed).toBeGreaterThan(0)
+})
+
+it("drops a room-wide message after messageTtlMs and reports it as missed, but never before the call's timeout", async () => {
+  const { waypost, bobId, numbers, seen, resume } = await withSlowMember()
+  await configure(waypost, { messageTtlMs: 1_000 })
+  const probe = numbers.send('probe', { to: bobId })
+  const patient = numbers.send('patient', { timeoutMs: 60_000 })
+  expect(await codeOf(numbers.send('expired', { timeoutMs: 50 }))).toBe('timeout')
+  // The probe is in flight, so only the patient message remains in the queue.
+  await expect.poll(() => reportOf(waypost).links[0]?.waitingMessages).toBe(1)
+
+  resume()
+  await Promise.all([probe, patient, numbers.send('later')])
+  await expect.poll(() => seen.numbers).toEqual(['probe', 'patient', 'later'])
+  await expect.poll(() => seen.missed).toBeGreaterThan(0)
+})

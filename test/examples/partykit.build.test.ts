@@ -1,0 +1,50 @@
+// Runs examples/partykit with `waypost dev` and the built package: a partyserver class and the edge in one Worker, and two tabs that use both.
+// @module-tag slow
+
+import { spawnSync } from 'node:child_process'
+import { join } from 'node:path'
+import type { Page } from 'playwright-core'
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
+import { root } from '../../scripts/paths.ts'
+import { TestBrowser } from '../support/browser.ts'
+import { ExampleApp } from './example-app.ts'
+
+let app: ExampleApp
+beforeAll(() => {
+  app = new ExampleApp('partykit')
+})
+afterAll(() => app?.remove())
+
+async function submit(page: Page, form: string, value: string): Promise<void> {
+  await page.fill(`#${form} input`, value)
+  await page.click(`#${form} button`)
+}
+
+it('type-checks its Worker against the built package', () => {
+  const args = [join(root, 'node_modules/typescript/bin/tsc'), '-p', 'tsconfig.worker.json']
+  expect(spawnSync(process.execPath, args, { cwd: app.folder, encoding: 'utf8' })).toMatchObject({
+    stdout: '',
+    status: 0,
+  })
+})
+
+it('lets the PartyKit server decide and store the bids, while the bidders chat over Waypost', async () => {
+  const server = await app.dev()
+  onTestFinished(async () => void (await server.stop()))
+  const browser = await TestBrowser.launch()
+  onTestFinished(() => browser.close())
+  const [ada, bob] = [await browser.emptyPage(), await browser.emptyPage()]
+  for (const page of [ada, bob]) await page.goto(server.url)
+  for (const page of [ada, bob]) await page.getByText('2 here').waitFor()
+
+  await submit(ada, 'bid', '50')
+  await bob.getByText('The highest bid is 50').waitFor()
+  await submit(bob, 'bid', '40')
+  await bob.getByText('Your bid was refused. The highest bid is 50').waitFor()
+  await submit(bob, 'chat', 'too much for me')
+  await ada.getByText(/^Guest \d+: too much for me$/).waitFor()
+  await bob.reload()
+  await bob.getByText(/^The highest bid is 50/).waitFor()
+  await bob.setViewportSize({ width: 360, height: 500 })
+  await bob.screenshot({ path: '/tmp/scratch/small/s.png' }) // TEMP
+})
