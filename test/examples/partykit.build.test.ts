@@ -45,6 +45,4 @@ it('lets the PartyKit server decide and store the bids, while the bidders chat o
   await ada.getByText(/^Guest \d+: too much for me$/).waitFor()
   await bob.reload()
   await bob.getByText(/^The highest bid is 50/).waitFor()
-  await bob.setViewportSize({ width: 360, height: 500 })
-  await bob.screenshot({ path: '/tmp/scratch/small/s.png' }) // TEMP
 })

@@ -7,7 +7,7 @@ import type { PathName } from '../base/traffic.ts'
 import { RELAY_CENTS } from '../webrtc/paths/limits.ts'
 import { PATHS, PathChoice, type PathPrices, silentAfterMs } from '../webrtc/paths/path-choice.ts'
 import type { Frame } from '../wire/frames.ts'
-import { FRAGMENT_BYTES_MAX, PATH_SILENCE_MIN_MS, PATH_SILENCE_MS, type LinkSettings } from './limits.ts'
+import { FRAGMENT_BYTES_MAX, type LinkSettings, PATH_SILENCE_MIN_MS, PATH_SILENCE_MS } from './limits.ts'
 import { smoothed } from './round-trip.ts'
 
 /** By default, a direct path is pinged if nothing has arrived on it for this long. */
