@@ -53,6 +53,8 @@ export const NUMBERS = {
   queueMessagesMax: LINK_QUEUE_MESSAGES_MAX,
   /** How long a room-wide message waits on the link to a slow member, who then gets `missed`. It always waits for the call's `timeoutMs`. */
   messageTtlMs: LINK_TTL_MS,
+  /** When messages queue up, each priority is served this many times as often as the next lower one. With 1, all get equal turns. */
+  priorityRatio: 2,
   /** A link is suspected of having failed after `suspectMs` of silence from the peer, and counts as failed after `failMs`. */
   suspectMs: 5_000,
   failMs: 15_000,
@@ -77,6 +79,7 @@ export const RANGES = {
   pingIntervalMs: [500, 30_000],
   queueMessagesMax: [100, LINK_QUEUE_MESSAGES_MAX],
   messageTtlMs: [1_000, LINK_TTL_MS],
+  priorityRatio: [1, 4],
 } as const
 
 type Choices = { [Name in keyof typeof CHOICES]: (typeof CHOICES)[Name][number] }

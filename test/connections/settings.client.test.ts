@@ -67,3 +67,24 @@ it("drops a room-wide message after messageTtlMs and reports it as missed, but n
   await expect.poll(() => seen.numbers).toEqual(['probe', 'patient', 'later'])
   await expect.poll(() => seen.missed).toBeGreaterThan(0)
 })
+
+it.each([
+  { priorityRatio: 1, min: 9, max: 11 },
+  { priorityRatio: 4, min: 1, max: 2 },
+])(
+  'gives low-priority messages their share of a busy link with priorityRatio $priorityRatio',
+  async (row) => {
+    const { waypost, bobId, numbers, seen, resume } = await withSlowMember()
+    await configure(waypost, { priorityRatio: row.priorityRatio })
+    const sends = [numbers.send('probe', { to: bobId })]
+    for (const priority of ['high', 'low'] as const)
+      for (let i = 0; i < 30; i++) sends.push(numbers.send(priority, { to: bobId, priority }))
+    await expect.poll(() => reportOf(waypost).links[0]?.waitingMessages).toBeGreaterThanOrEqual(60)
+    resume()
+    await Promise.all(sends)
+    await expect.poll(() => seen.numbers.length).toBe(61)
+    const lows = seen.numbers.slice(0, 21).filter((each) => each === 'low').length
+    expect(lows).toBeGreaterThanOrEqual(row.min)
+    expect(lows).toBeLessThanOrEqual(row.max)
+  },
+)

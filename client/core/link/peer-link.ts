@@ -214,7 +214,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.settings = options.settings
     this.#options = options
     this.#listener = listener
-    this.#link = new LinkMachine(newEpoch(), { needsVerdicts: true, resumeAt: options.resumeAt })
+    const { resumeAt, settings } = options
+    this.#link = new LinkMachine(newEpoch(), { needsVerdicts: true, resumeAt, settings })
     this.#runner = new MachineRunner(this.#link, (effect) => this.#perform(effect))
     this.#deliveries = new Deliveries(options.counts)
     this.secure = options.makeSecure(this.#secureListener())

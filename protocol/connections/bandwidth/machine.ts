@@ -136,25 +136,24 @@ interface ShareQueue {
 }
 
 /**
- * Divides the upload between shares by weighted fair queueing. Within a share, the four priorities are served in the ratio 8 : 4 : 2 : 1.
+ * Divides the upload between shares by weighted fair queueing. Within a share, the four priorities are weighted by `priorityRatio`.
  */
 class Shares {
   readonly #settings: ConnectionSettings
   readonly #upload = new Bucket()
-  readonly #queues = SHARES.map(
-    (share): ShareQueue => ({
-      share,
-      requests: new PriorityQueue(),
-      floor: new Bucket(),
-      ceiling: new Bucket(),
-      served: 0,
-    }),
-  )
+  readonly #queues: readonly ShareQueue[]
   /** When an idle share becomes active, its `served` count is raised to this value, so that idling gives the share no advantage. */
   #level = 0
 
   constructor(settings: ConnectionSettings) {
     this.#settings = settings
+    this.#queues = SHARES.map((share) => ({
+      share,
+      requests: new PriorityQueue(settings),
+      floor: new Bucket(),
+      ceiling: new Bucket(),
+      served: 0,
+    }))
   }
 
   get length(): number {

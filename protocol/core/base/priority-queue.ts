@@ -1,4 +1,4 @@
-// A weighted fair queue with four priorities. When all are backlogged, they are served in the ratio 8 : 4 : 2 : 1, so a
+// A weighted fair queue with four priorities. When all are backlogged, they are by default served in the ratio 8 : 4 : 2 : 1, so a
 // low priority is slow but never starved.
 
 import { Queue } from './queue.ts'
@@ -11,6 +11,11 @@ export type Priority = (typeof PRIORITIES)[number]
  * total cost is served next.
  */
 export const COST: Readonly<Record<Priority, number>> = { critical: 1, high: 2, normal: 4, low: 8 }
+
+/** Each priority is served `priorityRatio` times as often as the next lower one. The default is the ratio of `COST`. */
+export interface PrioritySettings {
+  readonly priorityRatio?: number
+}
 
 export class PriorityQueue<T extends { readonly priority: Priority }> {
   readonly #queues: Readonly<Record<Priority, Queue<T>>> = {
@@ -27,6 +32,12 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
   #level = 0
   /** The priority that is served next. The choice is fixed until its item is removed, because that item may be partly sent. */
   #next: Priority | undefined
+  readonly #settings: PrioritySettings | undefined
+
+  /** `settings` is read for each item, so a change also applies to items that are already waiting. */
+  constructor(settings?: PrioritySettings) {
+    this.#settings = settings
+  }
 
   get length(): number {
     return PRIORITIES.reduce((sum, priority) => sum + this.#queues[priority].length, 0)
@@ -49,7 +60,7 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
     if (this.#next === undefined) return undefined
     this.#queues[this.#next].shift()
     this.#level = this.#paid[this.#next]
-    this.#paid[this.#next] += COST[this.#next]
+    this.#paid[this.#next] += (this.#settings?.priorityRatio ?? COST.high) ** PRIORITIES.indexOf(this.#next)
     this.#next = undefined
     return item
   }

@@ -27,6 +27,7 @@ export const LINK_TTL_MS = 300_000
 export interface LinkSettings {
   readonly queueMessagesMax: number
   readonly messageTtlMs: number
+  readonly priorityRatio?: number
   /** Undefined until configured, so that its default loads with the code for direct connections. */
   readonly pingIntervalMs?: number
 }

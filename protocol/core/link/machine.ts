@@ -15,7 +15,7 @@
 
 import type { DropReason } from '../base/drops.ts'
 import type { Machine } from '../base/machine-interface.ts'
-import type { Priority } from '../base/priority-queue.ts'
+import type { Priority, PrioritySettings } from '../base/priority-queue.ts'
 import type { PathName } from '../base/traffic.ts'
 import { LANE, type Rejection } from '../wire/frame-registry.ts'
 import {
@@ -130,6 +130,7 @@ export interface LinkOptions {
   /** If true, messages on the `control` and `replies` lanes are acknowledged only after the host's `verdict`. */
   readonly needsVerdicts?: boolean
   readonly resumeAt?: ReadPosition | undefined
+  readonly settings?: PrioritySettings
 }
 
 const LANES = Object.keys(LANE) as readonly Lane[]
@@ -148,7 +149,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
    */
   #expectsVerdict = false
   #isDirectAlive = false
-  readonly #sending = perLane((lane) => new SendingLane(lane))
+  readonly #sending: Record<Lane, SendingLane>
   #receiving: Receiving | undefined
   readonly #held = perLane((): UnreadBytes => ({ bytes: 0 }))
   /** Undefined until there is a direct path. */
@@ -164,7 +165,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   #effects: LinkEffect[] = []
 
   /** `epoch` must be greater than that of any earlier link of this client to the same peer. */
-  constructor(epoch: number, { needsVerdicts = false, resumeAt }: LinkOptions = {}) {
+  constructor(epoch: number, { needsVerdicts = false, resumeAt, settings }: LinkOptions = {}) {
+    this.#sending = perLane((lane) => new SendingLane(lane, settings))
     this.#epoch = epoch
     this.#needsVerdicts = needsVerdicts
     if (resumeAt === undefined) return

@@ -1,7 +1,7 @@
 // The sending side of one lane. It splits messages into fragments, and retains them until they are acknowledged.
 
 import type { DropReason } from '../base/drops.ts'
-import { type Priority, PriorityQueue } from '../base/priority-queue.ts'
+import { type Priority, PriorityQueue, type PrioritySettings } from '../base/priority-queue.ts'
 import { Queue } from '../base/queue.ts'
 import type { PathName } from '../base/traffic.ts'
 import type { Lane, LinkDataFrame } from '../wire/frames.ts'
@@ -65,7 +65,7 @@ export interface Acknowledged {
 
 export class SendingLane {
   readonly lane: Lane
-  readonly #waiting = new PriorityQueue<Message>()
+  readonly #waiting: PriorityQueue<Message>
   readonly #inFlight = new Queue<Fragment>()
   #via: PathName | undefined
   #bytesInFlight = 0
@@ -78,7 +78,8 @@ export class SendingLane {
   /** The earliest deadline of any message. It can be too early, because it is not updated when a message is acknowledged. */
   #soonestMs = Number.POSITIVE_INFINITY
 
-  constructor(lane: Lane) {
+  constructor(lane: Lane, settings?: PrioritySettings) {
+    this.#waiting = new PriorityQueue(settings)
     this.lane = lane
   }
 
