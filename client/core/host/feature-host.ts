@@ -6,6 +6,7 @@
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
+import type { LinkSettings } from '../../../protocol/core/link/limits.ts'
 import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
 import type { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ClientEvents, ConnectOptions, SendOptions, Via, Waypost } from '../api.ts'
@@ -20,7 +21,6 @@ import type { ActiveRoom } from '../room/active-room.ts'
 import type { SelectiveRoom, SelectiveRoomOptions } from '../room/selective-room.ts'
 import type { EdgeAccess, EdgeDirectory } from './edge-directory.ts'
 import type { RoomAccess } from './room-access.ts'
-import type { LinkSettings } from '../../../protocol/core/link/limits.ts'
 
 export interface FeatureHost {
   /** The client as the application sees it. A feature passes it to the features that it is built on. */

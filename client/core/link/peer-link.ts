@@ -8,9 +8,18 @@ import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
-import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS, type LinkSettings } from '../../../protocol/core/link/limits.ts'
+import {
+  LINK_QUEUE_MESSAGES_MAX,
+  LINK_TTL_MS,
+  type LinkSettings,
+} from '../../../protocol/core/link/limits.ts'
 import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
-import { type LinkEffect, type LinkInput, LinkMachine, type ReadPosition } from '../../../protocol/core/link/machine.ts'
+import {
+  type LinkEffect,
+  type LinkInput,
+  LinkMachine,
+  type ReadPosition,
+} from '../../../protocol/core/link/machine.ts'
 import { DATAGRAMS_HELD_MAX, DATAGRAMS_HELD_MS } from '../../../protocol/core/session/key-exchange/limits.ts'
 import { DIRECT_WAITS_MS } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { DeclineReason, Rejection } from '../../../protocol/core/wire/frame-registry.ts'
