@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { connect as connectTcp, Server, type Socket } from 'node:net'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { configure } from '../../client/connections/index.ts'
-import { hostOf, nowMs, type PeerId } from '../../client/core/index.ts'
+import { hostOf, nowMs } from '../../client/core/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { connect, type NodeOptions, nodeStatus } from '../../client/node.ts'
 import { frameHeader } from '../../protocol/node/frames.ts'
@@ -59,7 +59,7 @@ it('keeps an idle link quiet for pingIntervalMs, and applies a shorter interval 
   const settings = { pingIntervalMs: 30_000, suspectMs: 60_000, failMs: 120_000, connectTimeoutMs: 30_000 }
   for (const waypost of [ada, bob]) await configure(waypost, settings)
   const { links } = hostOf(ada, 'test')
-  const silentMs = () => nowMs() - (links.of(bob.id as PeerId)?.receivedAtMs ?? Number.NaN)
+  const silentMs = () => nowMs() - (links.all[0]?.receivedAtMs ?? Number.NaN)
   await expect.poll(silentMs).toBeGreaterThan(5_000)
   await configure(ada, { pingIntervalMs: 500 })
   await expect.poll(silentMs).toBeLessThan(2_000)
