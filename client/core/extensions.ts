@@ -27,7 +27,7 @@ export interface Extensions extends DirectExtensions, SignOutHooks {
   /** Returns true while the feature has latency-sensitive traffic that does not pass through the links. */
   hasRealtimeTraffic?(): boolean
   /** Observes each message in a room. `outcome` is the result of sending it, or the route by which it has arrived. */
-  traceMessage?(channel: string, id: Uint8Array, bytes: number, outcome: Promise<Via> | Via): void
+  traceMessage?(channel: string, id: Uint8Array, outcome: Promise<Via> | Via): void
 }
 
 /** Options of `send()` that the core passes on to the message router, which validates them. Without a router, they have no effect. */

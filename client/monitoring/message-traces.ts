@@ -17,13 +17,12 @@ export class MessageTraces {
   #spans: (Omit<ReportedSpan, 'agoMs'> & { readonly atMs: number })[] = []
 
   /** `outcome` is the result of sending a message, or the route by which a message has arrived. */
-  readonly trace = (channel: string, id: Uint8Array, bytes: number, outcome: Promise<Via> | Via): void => {
+  readonly trace = (channel: string, id: Uint8Array, outcome: Promise<Via> | Via): void => {
     if (this.sample === 0 || rankOf(id) >= this.sample || channel.startsWith('waypost/')) return
     const atMs = nowMs()
     const add = (via?: Via) => {
       const flags = { isSender: typeof outcome !== 'string', failed: !via, direct: via === 'direct' }
-      const sizeBits = Math.ceil(Math.log2(bytes))
-      this.#spans.push({ id: id.slice(), ...flags, sizeBits, atMs, durationMs: nowMs() - atMs })
+      this.#spans.push({ id: id.slice(), ...flags, atMs, durationMs: nowMs() - atMs })
       // Both ends keep the spans with the lowest ranks, so they tend to keep the same messages when there are too many.
       this.#spans = this.#spans.sort((a, b) => rankOf(a.id) - rankOf(b.id)).slice(0, REPORT_SPANS_MAX)
     }

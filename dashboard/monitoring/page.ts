@@ -68,7 +68,7 @@ class StatusPanel {
   }
 }
 
-function tilesOf({ peers, rooms, links, traffic, dht }: NetworkHealth): HTMLElement[] {
+function tilesOf({ peers, peerStatus, rooms, meshes, links, traffic, dht }: NetworkHealth): HTMLElement[] {
   const tile = (name: string, value: string, detail: string) =>
     make(
       'div',
@@ -81,8 +81,11 @@ function tilesOf({ peers, rooms, links, traffic, dht }: NetworkHealth): HTMLElem
   const direct = all === 0 ? UNKNOWN : `${Math.round((100 * links.direct) / all)} %`
   const delivered =
     traffic.successRate === null ? UNKNOWN : `${Math.floor(traffic.successRate * 1_000) / 10} %`
+  const unwell = `${count(peerStatus.degraded)} degraded, ${count(peerStatus.disconnected)} disconnected`
   return [
     tile('Peers', count(peers), `in ${plural(rooms, 'room')}`),
+    tile('Healthy peers', count(peerStatus.healthy), unwell),
+    tile('In topic meshes', count(meshes.members), `in ${plural(meshes.groups, 'group')}`),
     tile('Direct links', direct, `${count(links.direct)} of ${count(all)}`),
     tile('Median latency', latency(links.medianRttMs), `p95 ${latency(links.p95RttMs)}`),
     tile('Messages', count(traffic.messages), `${bytes(traffic.bytes)} in ${duration(traffic.windowMs)}`),
@@ -126,7 +129,7 @@ class QueuePanel {
     if ('failure' in result) return setText(this.#note, result.failure.message)
     const { mailboxes, priorities, total } = result.value
     const where = `in ${count(mailboxes)} ${mailboxes === 1 ? 'mailbox' : 'mailboxes'}`
-    const oldest = total.oldestAgeMs === null ? '' : ` The oldest has waited ${duration(total.oldestAgeMs)}.`
+    const oldest = total.oldestAgeMsMax ? ` None is older than ${duration(total.oldestAgeMsMax)}.` : ''
     setText(this.#note, `${count(total.depth)} ${where}, ${bytes(total.bytes)}.${oldest}`)
     showBars(
       this.#bars,
@@ -273,9 +276,9 @@ class NetworkView {
       if (signal.aborted) return
       const previous = fingerprint
       if ('value' in health) {
-        const { refreshMs, peers, rooms, links } = health.value
+        const { refreshMs, peers, peerStatus, rooms, links } = health.value
         everyMs = Math.max(POLL_MS_MIN, 2 * refreshMs)
-        fingerprint = [peers, rooms, links.direct, links.relay, links.oneSided].join()
+        fingerprint = [peers, peerStatus.degraded, rooms, links.direct, links.relay, links.oneSided].join()
         this.#showHealth(health.value, everyMs)
       } else this.#status.showFailure(health.failure)
       const isFullRefresh = round % FULL_REFRESH_POLLS === 0

@@ -4,7 +4,18 @@ import { banPeer, durationSelect, unbanPeer } from '../admin/blacklist/requests.
 import { announce, confirmButton, make, setChildren, setText } from '../dom.ts'
 import { adminToken } from '../edge/admin-token.ts'
 import { type Result, requestJson } from '../edge/request.ts'
-import { clock, count, dateTime, duration, latency, shortId } from '../format.ts'
+import {
+  bytes,
+  clock,
+  count,
+  dateTime,
+  duration,
+  latency,
+  percent,
+  plural,
+  rounded,
+  shortId,
+} from '../format.ts'
 import { regionName } from '../regions.ts'
 import { sanitize } from '../untrusted-text.ts'
 import type { PeerInfo, Topology, TopologyLink } from './responses.ts'
@@ -59,8 +70,13 @@ export class PeerDetails {
     const links = topology.links.filter(({ a, b }) => a === index || b === index)
     const rooms = peer.rooms.flatMap((room) => topology.rooms[room] ?? [])
     const fact = (term: string, value: string) => make('div', {}, make('dt', {}, term), make('dd', {}, value))
+    const { delivered, received, sentBytes, receivedBytes } = peer.traffic ?? {}
+    const traffic = (messages = 0, size = 0) => `${plural(messages, 'message')}, ${bytes(size)}`
     setChildren(this.#facts, [
       fact('ID', peer.id),
+      fact('Status', peer.status ?? 'unknown'),
+      ...(peer.traffic ? [fact('Sent', traffic(delivered, sentBytes))] : []),
+      ...(peer.traffic ? [fact('Received', traffic(received, receivedBytes))] : []),
       fact('Region', regionName(peer.region)),
       fact(
         'Rooms',
@@ -74,10 +90,7 @@ export class PeerDetails {
     const fastestFirst = links.toSorted((one, other) => (one.rttMs ?? Infinity) - (other.rttMs ?? Infinity))
     const lines = fastestFirst
       .slice(0, LINKS_SHOWN_MAX)
-      .map(
-        ({ a, b, path, rttMs }) =>
-          `${shortId(topology.peers[a === index ? b : a]?.id ?? '')} · ${path} · ${latency(rttMs)}`,
-      )
+      .map((link) => describeLink(topology.peers[link.a === index ? link.b : link.a]?.id ?? '', link))
     if (links.length > LINKS_SHOWN_MAX) lines.push(`and ${count(links.length - LINKS_SHOWN_MAX)} more`)
     setChildren(
       this.#links,
@@ -116,6 +129,16 @@ export class PeerDetails {
       problem,
     )
   }
+}
+
+/** Leaves out what has not been measured. */
+function describeLink(peer: string, link: TopologyLink): string {
+  const parts = [shortId(peer), link.path, latency(link.rttMs)]
+  if (link.jitterMs !== undefined) parts.push(`jitter ${latency(link.jitterMs)}`)
+  if (link.loss !== undefined) parts.push(`loss ${percent(link.loss)}`)
+  if (link.reliability !== undefined) parts.push(`reliability ${percent(link.reliability)}`)
+  if (link.bandwidthKbps !== undefined) parts.push(`${rounded(link.bandwidthKbps / 1_000)} Mbit/s`)
+  return parts.join(' · ')
 }
 
 export function describePaths(links: readonly TopologyLink[]): string {

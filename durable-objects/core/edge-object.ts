@@ -40,7 +40,7 @@ export function tracedFetch(
       failed: false,
       attributes: { 'http.response.status_code': response.status },
     } as const
-    exportSpans(ctx, settings, 'waypost', [span])
+    ctx.waitUntil(exportSpans(settings, 'waypost', [span]))
     return response
   }
   // A synchronous handler stays synchronous, so that sockets are accepted in arrival order.
@@ -49,15 +49,10 @@ export function tracedFetch(
 }
 
 /** Sends spans to the collector, if there is one. `name` is the service under which the collector lists them. */
-export function exportSpans(
-  ctx: DurableObjectState,
-  settings: TraceSettings,
-  name: string,
-  spans: Span[],
-): void {
+export async function exportSpans(settings: TraceSettings, name: string, spans: Span[]): Promise<void> {
   const { TRACE_COLLECTOR: collector, TRACE_HEADERS: headers } = settings
   const service = { 'service.name': name, 'service.version': VERSION }
-  if (collector) ctx.waitUntil(post(collector, headers, JSON.stringify(exportRequest(service, spans))))
+  if (collector) await post(collector, headers, JSON.stringify(exportRequest(service, spans)))
 }
 
 export class EdgeObject<Settings> extends DurableObject<Settings> {

@@ -8,7 +8,6 @@ import type { DropReason } from '../../protocol/core/base/drops.ts'
 import { toHex } from '../../protocol/core/base/encoding.ts'
 import { addMetric, type SourceState } from '../../protocol/core/edge/metrics.ts'
 import type { Span } from '../../protocol/core/edge/trace/otlp.ts'
-import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
 import type { RoomEffect } from '../../protocol/core/room/server/machine.ts'
 import type { Member } from '../../protocol/core/room/server/member.ts'
@@ -74,9 +73,9 @@ export class RoomReporter implements RoomObserver {
     if (!this.#monitor.receive(from.address, region, report, nowMs)) return 'rate-limited'
     this.#save(from)
     const settings = this.#room.env as TraceSettings
-    const spans = report.spans?.map((span) => spanOf(span, from, nowMs))
+    const spans = report.spans?.map((span) => spanOf(span, region, nowMs))
     if (spans && Number(settings.TRACE_SAMPLE) > 0)
-      exportSpans(this.#room.ctx, settings, 'waypost-client', spans)
+      this.#room.ctx.waitUntil(exportSpans(settings, 'waypost-client', spans))
     return undefined
   }
 
@@ -120,8 +119,7 @@ export class RoomReporter implements RoomObserver {
   #report(): SourceState {
     const members = [...this.#room.members()].map((member) => {
       const { address, peer, joinedAtMs } = member
-      const { userId } = JSON.parse(this.#room.leaseOf(member)?.user ?? '{}')
-      return { address, peer, joinedAtMs, userId, region: this.#room.regionOf(member) }
+      return { address, peer, joinedAtMs, region: this.#room.regionOf(member) }
     })
     const report = this.#monitor.report(members, Date.now())
     this.#save()
@@ -149,8 +147,8 @@ export class RoomReporter implements RoomObserver {
   }
 }
 
-/** The sender's span takes its id from the message's id, so that the receivers can name it as their parent. */
-function spanOf(span: ReportedSpan, { peer }: Member, nowMs: number): Span {
+/** The sender's span takes its id from the message's id, so that the receivers can name it as their parent. Spans name no peer. */
+function spanOf(span: ReportedSpan, region: string, nowMs: number): Span {
   const { id, isSender, failed, agoMs } = span
   const senderSpanId = toHex(id.subarray(0, 8))
   return {
@@ -163,8 +161,7 @@ function spanOf(span: ReportedSpan, { peer }: Member, nowMs: number): Span {
     endedAtMs: Math.min(nowMs, nowMs - agoMs + span.durationMs),
     failed,
     attributes: {
-      'waypost.peer': peerIdText(peer),
-      'waypost.message.bytes_max': 2 ** span.sizeBits,
+      'waypost.region': region,
       ...(!failed && { 'waypost.via': span.direct ? 'direct' : 'relay' }),
     },
   }

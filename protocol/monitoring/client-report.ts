@@ -64,15 +64,13 @@ export interface ReportedLink extends LinkQuality {
   readonly roundTripMs: number | undefined
 }
 
-/** The sending or the arrival of a sampled message. It says nothing about the message's content, channel or room. */
+/** The sending or the arrival of a sampled message. It says nothing about the message's content, size, channel or room. */
 export interface ReportedSpan {
   /** The message's id, which is also the id of its trace. */
   readonly id: Uint8Array
   readonly isSender: boolean
   readonly failed: boolean
   readonly direct: boolean
-  /** The message has at most 2 ** `sizeBits` bytes. Its exact size could identify its content. */
-  readonly sizeBits: number
   /** How long before the report the span began. The time is relative, because the clocks of devices are often wrong. */
   readonly agoMs: number
   readonly durationMs: number
@@ -124,7 +122,6 @@ const spanCodec = t.record({
   isSender: t.flag,
   failed: t.flag,
   direct: t.flag,
-  sizeBits: t.atMost(t.u8, 32),
   agoMs: counter,
   durationMs: counter,
 })

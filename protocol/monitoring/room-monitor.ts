@@ -27,8 +27,7 @@ const LINK_LIFETIME_PERIODS = 3
  */
 export const REPORT_MESSAGES_MAX = 1_000
 /**
- * Maximum number of members that a room's report lists by id. With their links, that many members take 0.7 MB. Further members
- * are only counted.
+ * Maximum number of members that a room's report lists by id. Further members are only counted.
  */
 export const LISTED_MEMBERS_MAX = 2_000
 /** A room lists at most this many links, and the quality of fewer still, so that its report always fits into one row. */
@@ -46,8 +45,9 @@ export interface MonitoredMember {
   readonly peer: Uint8Array
   readonly joinedAtMs: number
   readonly region: Region | ''
-  readonly userId?: string | undefined
 }
+
+type MemberLink = readonly [address: number, isDirect: boolean, rttMs: number | null, quality?: LinkQuality]
 
 /** The last report of a member. */
 export interface MemberState {
@@ -56,12 +56,7 @@ export interface MemberState {
   readonly isDegraded: boolean
   /** The sum of all reports since the member joined. */
   readonly traffic: Metrics
-  readonly links: readonly (readonly [
-    address: number,
-    isDirect: boolean,
-    rttMs: number | null,
-    quality?: LinkQuality,
-  ])[]
+  readonly links: readonly MemberLink[]
 }
 
 export interface RoomState {
@@ -103,13 +98,9 @@ export class RoomMonitor {
   }
 
   /** Records that a member has gone. It counts as disconnected if it did not say that it was leaving. */
-  removed(
-    { address, peer }: Pick<MonitoredMember, 'address' | 'peer'>,
-    wasLost: boolean,
-    nowMs: number,
-  ): void {
-    this.members.delete(address)
-    const id = peerIdText(peer)
+  removed(member: Pick<MonitoredMember, 'address' | 'peer'>, wasLost: boolean, nowMs: number): void {
+    this.members.delete(member.address)
+    const id = peerIdText(member.peer)
     const lost = (this.state.lost ?? []).filter(([other, untilMs]) => other !== id && nowMs < untilMs)
     if (wasLost) lost.push([id, nowMs + healthWindowMs(this.#everyMs)])
     this.state.lost = lost.slice(-LOST_PEERS_MAX)
@@ -129,9 +120,9 @@ export class RoomMonitor {
   report(all: readonly MonitoredMember[], nowMs: number): SourceState {
     const { state } = this
     const listed = all.slice(0, LISTED_MEMBERS_MAX)
-    const members = listed.map(({ address, peer, region, joinedAtMs, userId }) => {
+    const members = listed.map(({ address, peer, region, joinedAtMs }) => {
       const { native = null, atMs = -Infinity, isDegraded, traffic } = this.members.get(address) ?? {}
-      const facts: PeerFacts = { ...(userId && { userId }), ...(traffic && { traffic }) }
+      const facts: PeerFacts = { ...(traffic && { traffic }) }
       if (nowMs - atMs < roomLifetimeMs(this.#everyMs)) facts.status = isDegraded ? 'degraded' : 'healthy'
       return [peerIdText(peer), region || 'unknown', joinedAtMs, native, facts] as const
     })

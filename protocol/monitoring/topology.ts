@@ -18,7 +18,6 @@ export type PeerStatus = (typeof PEER_STATUSES)[number]
 /** `traffic` counts what the peer has reported since it joined. Each field is absent if it is unknown. */
 export interface PeerFacts {
   status?: PeerStatus
-  userId?: string
   traffic?: Metrics
 }
 
@@ -56,23 +55,14 @@ export interface ReportedRoom {
   readonly detail: RoomDetail
 }
 
+type TopologyPeer = { id: string; region: RegionName; rooms: number[]; sinceMs: number; native?: boolean }
+type TopologyLink = { a: number; b: number; path: Path; rttMs: number | null; oneSided?: true }
+
 export interface Topology {
   readonly truncated: boolean
-  readonly peers: ({
-    id: string
-    region: RegionName
-    rooms: number[]
-    sinceMs: number
-    native?: boolean
-  } & PeerFacts)[]
+  readonly peers: (TopologyPeer & PeerFacts)[]
   readonly rooms: { id: number; name: string; members: number; region: RegionName }[]
-  readonly links: ({
-    a: number
-    b: number
-    path: Path
-    rttMs: number | null
-    oneSided?: true
-  } & LinkQuality)[]
+  readonly links: (TopologyLink & LinkQuality)[]
 }
 
 function firstStatus(one: PeerStatus = 'disconnected', other: PeerStatus = 'unknown'): PeerStatus {
@@ -80,9 +70,8 @@ function firstStatus(one: PeerStatus = 'disconnected', other: PeerStatus = 'unkn
 }
 
 /** Adds what one room knows about a peer to what the other rooms know. */
-function addFacts(peer: PeerFacts, { status, userId, traffic }: PeerFacts = {}): void {
+function addFacts(peer: PeerFacts, { status, traffic }: PeerFacts = {}): void {
   peer.status = firstStatus(peer.status, status)
-  if (userId !== undefined) peer.userId = userId
   if (traffic !== undefined) peer.traffic = addMetrics(peer.traffic ?? { ...NO_TRAFFIC }, traffic)
 }
 
@@ -167,15 +156,10 @@ export function findPeer(rooms: Iterable<ReportedRoom>, id: string, nowMs = 0) {
     if (region !== 'unknown') peer.region = region
     peer.native ??= native ?? null
     peer.rooms.push({ name, sinceMs })
-    for (const [a, b, path, rttMs, oneSided, quality] of detail.links)
-      if (a === index || b === index)
-        peer.links.push({
-          peer: detail.members[a === index ? b : a]?.[0] ?? '',
-          path,
-          rttMs,
-          oneSided,
-          ...quality,
-        })
+    for (const [a, b, path, rttMs, oneSided, quality] of detail.links) {
+      const other = detail.members[a === index ? b : a]?.[0] ?? ''
+      if (a === index || b === index) peer.links.push({ peer: other, path, rttMs, oneSided, ...quality })
+    }
   }
   return { ...facts, ...peer }
 }

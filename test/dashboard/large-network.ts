@@ -100,7 +100,9 @@ export class LargeNetwork {
         'Links are fast: median 64 ms, p95 212 ms.',
       ],
       peers: peers.length,
+      peerStatus: { healthy: peers.length, degraded: 0, disconnected: 3, unknown: 0 },
       rooms: rooms.length,
+      meshes: { groups: 0, members: 0 },
       links: { direct, relay: links.length - direct, medianRttMs: 64, p95RttMs: 212 },
       traffic: {
         windowMs: 300_000,
@@ -130,7 +132,7 @@ export class LargeNetwork {
 const QUEUES = {
   network: 'default',
   mailboxes: 412,
-  total: { depth: 1_207, bytes: 9_800_000, oldestAgeMs: 5 * 3_600_000 },
+  total: { depth: 1_207, bytes: 9_800_000, oldestAgeMs: 4 * 3_600_000, oldestAgeMsMax: 5 * 3_600_000 },
   priorities: { critical: { depth: 12 }, high: { depth: 188 }, normal: { depth: 841 }, low: { depth: 166 } },
   refused: {},
 }
@@ -187,6 +189,7 @@ function topologyOf({ peers: many, rooms: roomCount, links: linkCount }: LargeOp
   )
   const peers = places.map((room, at) => ({
     id: id(),
+    status: 'healthy',
     region: REGIONS[Math.floor(REGIONS.length * (below(1_000) / 1_000) ** 1.6)] ?? 'unknown',
     rooms: at % 23 === 0 ? [...new Set([room, below(roomCount)])] : [room],
     sinceMs: atMs - below(3_600_000),

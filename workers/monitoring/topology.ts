@@ -22,7 +22,6 @@ const native = "True if all of the peer's cryptography uses native implementatio
 
 const peerFacts = {
   status: s.optional(s.oneOf(PEER_STATUSES)),
-  userId: s.optional(s.text()),
   traffic: s.optional(
     s.described(
       'Messages `delivered`, `failed` and `received`, `sentBytes` and `receivedBytes`',

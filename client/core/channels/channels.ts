@@ -213,7 +213,7 @@ export class Channels<From extends Contact> {
     const isWellFormed = typeof channel === 'string' && channel.length <= NAME_LENGTH_MAX
     if (!isWellFormed || !(id instanceof Uint8Array) || id.length !== MESSAGE_ID_BYTES)
       return this.#reject(message, 'invalid')
-    this.#owner.tracer?.traceMessage?.(channel, id, message.size, message.via)
+    this.#owner.tracer?.traceMessage?.(channel, id, message.via)
     if (isReservedChannel(channel) && !this.#channels.has(channel)) return this.#reject(message, 'invalid')
     const named = this.admit(channel, message.from)
     if (named === undefined) this.#reject(message, 'overloaded')
@@ -302,7 +302,7 @@ export class Channels<From extends Contact> {
     checkSize('send', bytes, options)
     this.unsent += counted
     const sending = this.#owner.send(bytes, options, id, channel)
-    this.#owner.tracer?.traceMessage?.(channel, id, bytes.length, sending)
+    this.#owner.tracer?.traceMessage?.(channel, id, sending)
     const via = await sending.finally(() => {
       this.unsent -= counted
     })
@@ -327,7 +327,7 @@ export class Channels<From extends Contact> {
       to: endpoint,
       isUnordered: isReservedChannel(channel),
     })
-    this.#owner.tracer?.traceMessage?.(channel, id, bytes.length, sending)
+    this.#owner.tracer?.traceMessage?.(channel, id, sending)
     return this.#requests.waitForReply({ endpoint, number, sending }, options)
   }
 }

@@ -169,7 +169,7 @@ export const SETTINGS = {
     'admin',
   ),
   TRACE_SAMPLE: text<number>(
-    'Fraction of requests that are traced and logged, from 0 to 1',
+    'Fraction of requests that are traced and logged, and of messages in rooms that are traced, from 0 to 1',
     '0',
     'must be a number from 0 to 1',
     parseShare,
