@@ -131,14 +131,14 @@ export class PeerDetails {
   }
 }
 
-/** Leaves out what has not been measured. */
+/** Leaves out what has not been measured. Lines can break only between the measurements. */
 function describeLink(peer: string, link: TopologyLink): string {
   const parts = [shortId(peer), link.path, latency(link.rttMs)]
   if (link.jitterMs !== undefined) parts.push(`jitter ${latency(link.jitterMs)}`)
   if (link.loss !== undefined) parts.push(`loss ${percent(link.loss)}`)
   if (link.reliability !== undefined) parts.push(`reliability ${percent(link.reliability)}`)
   if (link.bandwidthKbps !== undefined) parts.push(`${rounded(link.bandwidthKbps / 1_000)} Mbit/s`)
-  return parts.join(' · ')
+  return parts.map((part) => part.replaceAll(' ', '\u00a0')).join(' · ')
 }
 
 export function describePaths(links: readonly TopologyLink[]): string {

@@ -30,6 +30,7 @@ beforeAll(async () => {
   const TRACE_COLLECTOR = `http://127.0.0.1:${(collector.address() as AddressInfo).port}/v1/traces`
   edge = await LocalEdge.start({
     vars: { REPORT_EVERY_MS: 1_000, NETWORK_VIEW: 'open', TRACE_SAMPLE: 1, TRACE_COLLECTOR },
+    onLog: () => {},
   })
 })
 afterAll(async () => {
@@ -68,9 +69,10 @@ it('counts a peer’s traffic, measures its link, and traces its message to the 
   const [room, other] = [await ada.join('lobby'), await bob.join('lobby')]
   other.channel('photos').on('message', () => {})
   // A peer that has reported also knows the edge's sampling rate.
-  await eventually(async () =>
-    expect((await read<NetworkHealth>('health', network)).peerStatus.healthy).toBe(2),
-  )
+  await eventually(async () => {
+    const { healthy, degraded } = (await read<NetworkHealth>('health', network)).peerStatus
+    expect(healthy + degraded).toBe(2) // On a busy machine, slow round trips can degrade a peer.
+  })
   const { id } = await room.channel('photos').send(new Uint8Array(100_000), { to: bob.id })
 
   await eventually(async () => {
