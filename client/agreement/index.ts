@@ -20,11 +20,13 @@ import {
   type RoomAccess,
   type Waypost,
 } from '../core/index.ts'
+import { accesses } from './access.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } from './api.ts'
 import { checkMembers } from './members.ts'
 import { OpenAgreement, type Scope } from './open-agreement.ts'
 import { isPeerList, proposalOf } from './proposals.ts'
 
+export { type AgreementAccess, agreementAccessOf } from './access.ts'
 export type {
   Agreement,
   AgreementEvents,
@@ -92,7 +94,9 @@ export async function openAgreement<Value = unknown>(
         for (const event of ['join', 'leave'] as const)
           handle.own(room.on(event, () => agreement.updateState()))
       agreement.updateState()
-      return handle.guard(await agreement.api(options as AgreementOptions, handle), {
+      const api = await agreement.api(options as AgreementOptions, handle)
+      accesses.set(api, agreement.access())
+      return handle.guard(api, {
         propose: 2,
         updateMembers: 1,
         moveVoteHere: 0,

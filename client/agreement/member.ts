@@ -84,6 +84,11 @@ export class Member {
     }, owner.failed)
   }
 
+  /** True in the one tab that signs this member's votes. */
+  get isVoting(): boolean {
+    return this.canVote && this.#unlock !== undefined
+  }
+
   dispatch(input: MemberInput): void {
     this.#enqueue(() => this.#dispatch(input))
   }

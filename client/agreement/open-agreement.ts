@@ -31,6 +31,7 @@ import {
   type Resource,
   type Waypost,
 } from '../core/index.ts'
+import { type AgreementAccess, isFeatureKey } from './access.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, Decision } from './api.ts'
 import { Member, type Report } from './member.ts'
 import { checkMembers, idsOf, isThisDevice, listOf } from './members.ts'
@@ -267,13 +268,30 @@ export class OpenAgreement {
       }
       case 'decided': {
         const decision = decisionOf(ledger.founding, decisions, report.certificate)
-        if (decision.key.startsWith('withdrawn/')) return proposals.decided(decision)
+        if (decision.key.startsWith('withdrawn/') || isFeatureKey(decision.key))
+          return proposals.decided(decision)
         this.#newest.set(decision.key, decision)
         this.#scope.enforce(decision, ledger)
         this.updateState()
         proposals.decided(decision)
         this.#resource.emit('decision', decision)
       }
+    }
+  }
+
+  access(): AgreementAccess {
+    const { member, proposals } = this.#parts as { member: Member; proposals: Proposals }
+    const { ledger } = member.machine
+    const isMember = (peer: string) => ledger.epoch.has(peer) && !ledger.isBanned(peer)
+    return {
+      id: ledger.founding.id,
+      waypost: this.#scope.waypost,
+      members: () => ledger.epoch.members.filter(isMember),
+      peers: () => this.#voters.filter(({ id }) => isMember(id)),
+      isVoting: () => member.isVoting,
+      requireSend: () => this.#scope.requireSend?.(),
+      claim: (key, signal, claimant) => proposals.claim(key, signal, claimant),
+      propose: (key, value, signal) => proposals.propose({ key, value }, { signal, timeoutMs: Infinity }),
     }
   }
 

@@ -19,6 +19,7 @@ const MODULES = {
   waypost: 'client/index.ts',
   'waypost/react': 'client/react.ts',
   'waypost/agreement': 'client/agreement/index.ts',
+  'waypost/dag': 'client/dag/index.ts',
   'waypost/documents': 'client/documents/index.ts',
   'waypost/push': 'client/mail/push.ts',
   'waypost/users': 'client/users/api.ts',

@@ -8,6 +8,7 @@ export const BASES: Readonly<Record<string, readonly string[]>> = {
   'admin/recovery': ['dht', 'mail'],
   agreement: ['connections', 'users'],
   compute: ['connections', 'dht'],
+  dag: ['agreement'],
   dht: ['connections'],
   documents: ['connections', 'users'],
   mail: ['users'],

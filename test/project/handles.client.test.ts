@@ -4,6 +4,7 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'v
 import * as Y from 'yjs'
 import { type OpenProposal, openAgreement } from '../../client/agreement/index.ts'
 import { openCompute } from '../../client/compute/index.ts'
+import { openDag } from '../../client/dag/index.ts'
 import { openDht } from '../../client/dht/index.ts'
 import { openDocument } from '../../client/documents/index.ts'
 import type { Handle, Room, Waypost } from '../../client/index.ts'
@@ -49,6 +50,12 @@ const KINDS = {
   agreement: kind({
     open: async (waypost, name, options) => openAgreement(await waypost.join(name), options),
     use: (agreement) => agreement.propose(crypto.randomUUID(), 1),
+  }),
+  DAG: kind({
+    open: async (waypost, name, options) =>
+      openDag(await openAgreement(await waypost.join(name)), 'log', options),
+    use: (dag) => dag.append(1),
+    conflicting: { batchMs: 1 },
   }),
   compute: kind({
     open: async (waypost, name, options) => openCompute(await waypost.join(name), options),

@@ -18,6 +18,7 @@ const SOURCES = {
   'waypost/topics': 'client/topics/api.ts',
   'waypost/private': 'client/private/api.ts',
   'waypost/agreement': ['client/agreement/index.ts', 'client/agreement/api.ts'],
+  'waypost/dag': ['client/dag/index.ts', 'client/dag/api.ts'],
   'waypost/connections': ['client/connections/index.ts', 'client/connections/types.ts'],
   'waypost/compute': ['client/compute/index.ts', 'client/compute/api.ts'],
   'waypost/compute/worker': 'client/compute/worker.ts',

@@ -1,0 +1,207 @@
+// `waypost/dag`: lets the members of an agreement append signed vertices without waiting for a vote, and makes them final in one order.
+
+import * as t from '../../protocol/core/base/codec.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { checkVertex, digestOf, ORDER, PROOF, SUMMARY, scopeOf } from '../../protocol/dag/crypto/wire.ts'
+import {
+  applyChange,
+  changesFor,
+  isValidChange,
+  type TopologyChange,
+} from '../../protocol/dag/network-state.ts'
+import { type Agreement, agreementAccessOf, verifyDecision } from '../agreement/index.ts'
+import {
+  type CallOptions,
+  checkDuration,
+  checkOptions,
+  type FeatureHost,
+  type Handle,
+  hostOf,
+  openHandle,
+  openSuite,
+} from '../core/index.ts'
+import type { Dag, DagEvents, DagOptions, NetworkState, NetworkStateOptions, VerifiedVertex } from './api.ts'
+import { keyOf, OpenDag, summaryOf, vertexOf } from './open-dag.ts'
+
+export type { NetworkNode, TopologyChange } from '../../protocol/dag/network-state.ts'
+export type {
+  Dag,
+  DagEvents,
+  DagOptions,
+  FinalVertex,
+  NetworkState,
+  NetworkStateOptions,
+  VerifiedVertex,
+  Vertex,
+} from './api.ts'
+
+type AnyAgreement = Pick<Agreement, 'id' | 'members' | keyof Handle>
+
+/** How often a node compares the network state with what it observes. */
+const REPORT_INTERVAL_MS = 1_000
+
+/** The open DAGs of each client. */
+const clients = new WeakMap<FeatureHost, Set<OpenDag>>()
+
+/**
+ * Opens one of an agreement's DAGs, and resolves once it has caught up with the newest decision. Only members can read it and append to it.
+ *
+ * @example
+ * const seats = await openDag(agreement, 'seats', {
+ *   apply: ({ author, value }, data) => !data.has(value) && Boolean(data.set(value, author)),
+ * })
+ * await seats.append('12A') // Rejects with `declined` if another member's vertex for this seat comes first.
+ */
+export async function openDag<Value = unknown, Entry = unknown>(
+  agreement: AnyAgreement,
+  name: string,
+  options: DagOptions<Value, Entry> = {},
+): Promise<Dag<Value, Entry>> {
+  const access = agreementAccessOf(agreement, 'openDag')
+  if (typeof name !== 'string' || !/^[\w ./:-]{1,100}$/.test(name))
+    throw new TypeError(
+      'openDag: the name must have 1 to 100 letters, digits, spaces or characters from _./:-',
+    )
+  checkOptions('openDag', options, ['validate', 'apply', 'batchMs', 'timeoutMs', 'signal'])
+  const { validate, apply, batchMs } = options
+  checkDuration('openDag: batchMs', batchMs, 3_600_000)
+  if ([validate, apply].some((each) => each !== undefined && typeof each !== 'function'))
+    throw new TypeError('openDag: validate and apply must be functions')
+  const host = hostOf(access.waypost, 'dag')
+  return openHandle<DagEvents, OpenDag, Omit<Dag, keyof Handle>>(host, {
+    title: `the DAG '${name}'`,
+    key: `${agreement.id}/${name}`,
+    events: ['vertex', 'final', 'checkpoint'],
+    limits: options,
+    settings: { validate, apply, batchMs },
+    parent: agreement,
+    create: (resource) => {
+      const dag = new OpenDag(host, access, name, options as DagOptions, resource)
+      dagsOf(host).add(dag)
+      resource.closed.addEventListener('abort', () => dagsOf(host).delete(dag))
+      resource.timeoutError = () =>
+        new WaypostError('timeout', `no member has supplied the newest state of the DAG '${name}'`, {
+          hint: 'Only members can read a DAG, and the edge does not store it. Another member must have it open.',
+        })
+      return dag.start()
+    },
+    api: (dag, handle) => {
+      const { on } = agreement as Agreement
+      handle.own(on('state', () => dag.showState(agreement)))
+      handle.own(
+        on('decision', ({ key }) => (key === 'members' || key.startsWith('ban/')) && dag.membersChanged()),
+      )
+      dag.showState(agreement)
+      dag.membersChanged()
+      const api: Omit<Dag, keyof Handle> = {
+        get data() {
+          return dag.data
+        },
+        get checkpoint() {
+          return dag.machine.checkpoint.number
+        },
+        get pending() {
+          return dag.machine.pool.ready.size
+        },
+        history: () => dag.machine.history.flatMap((batch) => dag.finalOf(batch)),
+        append: async (value, callOptions = {}) => {
+          checkOptions('append', callOptions, ['timeoutMs', 'signal'])
+          return dag.append(value, callOptions)
+        },
+      }
+      return handle.guard(api, { append: 1 })
+    },
+  }) as Promise<Dag<Value, Entry>>
+}
+
+/**
+ * Verifies offline that a vertex is final in the named DAG of the agreement with this id. Check `isAccepted` to see whether it took effect.
+ *
+ * @throws {WaypostError} `unverified` if the proof is invalid.
+ * @example
+ * const { author, value, isAccepted } = await verifyVertex(vertex.proof, agreement.id, 'seats')
+ */
+export async function verifyVertex<Value = unknown>(
+  proof: Uint8Array,
+  id: string,
+  name: string,
+): Promise<VerifiedVertex<Value>> {
+  if (!(proof instanceof Uint8Array)) throw new TypeError('verifyVertex: the proof must be a Uint8Array')
+  const parts = t.tryDecode(PROOF, proof.slice())
+  const decision = parts && (await verifyDecision(parts.decision, id))
+  const summary = decision?.key === keyOf(name) ? t.tryDecode(SUMMARY, summaryOf(decision.value)) : undefined
+  if (parts && summary?.order === digestOf(parts.order)) {
+    const vertex = await checkVertex(await openSuite(), scopeOf(id, name), parts.vertex)
+    for (const [index, entry] of (t.tryDecode(ORDER, parts.order) ?? []).entries())
+      if (entry.id === vertex?.id)
+        return { ...vertexOf(vertex), ...entry, checkpoint: summary.number, index } as VerifiedVertex<Value>
+  }
+  throw new WaypostError('unverified', 'the proof is not valid for this DAG')
+}
+
+/**
+ * Opens the DAG `waypost/network`, in which the members record which of them are online and which links they have. This node then reports
+ * its own links, so all members learn the topology.
+ *
+ * @example
+ * const network = await openNetworkState(agreement, { capabilities: ['relay'] })
+ * network.on('final', ({ value, isAccepted }) => isAccepted && console.log(value.type, value.peer))
+ */
+export async function openNetworkState(
+  agreement: AnyAgreement,
+  options: NetworkStateOptions = {},
+): Promise<NetworkState> {
+  const access = agreementAccessOf(agreement, 'openNetworkState')
+  checkOptions('openNetworkState', options, ['capabilities', 'timeoutMs', 'signal'])
+  const { capabilities = [], ...limits } = options
+  const { self, links, reportFailure } = hostOf(access.waypost, 'dag')
+  const joined: TopologyChange = { type: 'node-joined', peer: self.id, capabilities }
+  if (!isValidChange({ author: self.id, value: joined }))
+    throw new TypeError(
+      'openNetworkState: capabilities must be an array of strings, of up to about 900 bytes',
+    )
+  const dag = await openDag(agreement, 'waypost/network', {
+    ...limits,
+    validate: isValidChange,
+    apply: applyChange,
+  })
+  const observe = (peer: string) => {
+    const endpoints = access.peers().filter(({ id }) => id === peer)
+    if (endpoints.length === 0) return dag.state === 'connected' ? 'absent' : 'unreachable'
+    const link = endpoints.map((endpoint) => links.of(endpoint)).find((each) => each?.isReachable)
+    return link === undefined ? 'unreachable' : link.roundTripMs
+  }
+  let isAnnounced = false
+  let isReporting = false
+  const report = async () => {
+    // Of a member's devices only the voting one reports links, because the others would contradict it.
+    if (isReporting || dag.error?.code === 'too-few-peers' || !access.members().includes(self.id)) return
+    const isListed = isAnnounced && dag.data.has(self.id)
+    const changes = !isListed ? [joined] : access.isVoting() ? changesFor(self.id, dag.data, observe) : []
+    const failed = (error: WaypostError) =>
+      error.code === 'declined' || dag.signal.aborted || reportFailure('reporting the topology')(error)
+    isReporting = isAnnounced = true
+    await Promise.all(changes.map((change) => dag.append(change).catch(failed)))
+    isReporting = false
+  }
+  const timer = setInterval(report, REPORT_INTERVAL_MS)
+  dag.signal.addEventListener('abort', () => clearInterval(timer))
+  void report()
+  const leave = async (callOptions?: CallOptions) => {
+    clearInterval(timer)
+    try {
+      await dag.append({ type: 'node-left', peer: self.id, isGraceful: true }, callOptions)
+    } finally {
+      await dag.close()
+    }
+  }
+  return Object.assign(dag, { leave })
+}
+
+function dagsOf(host: FeatureHost): Set<OpenDag> {
+  const open = clients.get(host) ?? new Set()
+  if (!clients.has(host))
+    host.onMessage((from, bytes) => open.forEach((dag) => void dag.receive(from, bytes)))
+  clients.set(host, open)
+  return open
+}

@@ -1,0 +1,75 @@
+// The rules of the DAG that records a network's topology, and the changes that a member reports in it.
+
+import { encodeCbor } from '../core/base/cbor.ts'
+import { isPeerId } from '../core/identity/peer-id.ts'
+
+/** Maximum encoded size of a change. It keeps a hostile member's capabilities from filling the data. */
+const CHANGE_BYTES_MAX = 1_024
+
+/** A change of the topology. A link leads from the author of the vertex to `peer`. */
+export type TopologyChange = { readonly peer: string } & (
+  | { readonly type: 'node-joined'; readonly capabilities: readonly string[] }
+  | { readonly type: 'node-left'; readonly isGraceful: boolean }
+  | { readonly type: 'link-established'; readonly roundTripMs: number }
+  | { readonly type: 'link-failed' }
+)
+
+export interface NetworkNode {
+  readonly capabilities: readonly string[]
+  /** Maps each node to which this node has a link to the round-trip time when the link was reported, in milliseconds. */
+  readonly links: Record<string, number>
+}
+
+type Report = { readonly author: string; readonly value: TopologyChange }
+
+/** Only a node itself may report that it has joined or has left gracefully. Any member may report that a node has vanished. */
+export function isValidChange({ author, value }: Report): boolean {
+  if (!isPeerId(value?.peer) || encodeCbor([value], 'change').length > CHANGE_BYTES_MAX) return false
+  const isOwn = value.peer === author
+  if (value.type === 'node-joined')
+    return (
+      isOwn &&
+      Array.isArray(value.capabilities) &&
+      value.capabilities.every((each) => typeof each === 'string')
+    )
+  if (value.type === 'node-left') return value.isGraceful === isOwn
+  if (value.type === 'link-failed') return !isOwn
+  return (
+    value.type === 'link-established' &&
+    !isOwn &&
+    Number.isFinite(value.roundTripMs) &&
+    value.roundTripMs >= 0
+  )
+}
+
+/** Returns false if the change does not fit the state, for example because another member has reported the same departure first. */
+export function applyChange({ author, value }: Report, nodes: Map<string, NetworkNode>): boolean {
+  const { peer } = value
+  const links = nodes.get(author)?.links
+  if (value.type === 'node-joined') nodes.set(peer, { capabilities: value.capabilities, links: links ?? {} })
+  else if (value.type === 'node-left') {
+    for (const node of nodes.values()) delete node.links[peer]
+    return nodes.delete(peer)
+  } else if (!links || !nodes.has(peer) || peer in links === (value.type === 'link-established')) return false
+  else if (value.type === 'link-established') links[peer] = value.roundTripMs
+  else delete links[peer]
+  return true
+}
+
+/**
+ * Returns the changes that would make the state match what the node `self` observes. `observe` returns the round-trip time to a node,
+ * `unreachable` if there is no working link, `absent` if the node has gone, or undefined if it cannot tell.
+ */
+export function changesFor(
+  self: string,
+  nodes: ReadonlyMap<string, NetworkNode>,
+  observe: (peer: string) => number | 'unreachable' | 'absent' | undefined,
+): TopologyChange[] {
+  const links = nodes.get(self)?.links ?? {}
+  return [...nodes.keys()].flatMap((peer): TopologyChange[] => {
+    const seen = peer === self ? undefined : observe(peer)
+    if (seen === 'absent') return [{ type: 'node-left', peer, isGraceful: false }]
+    if (peer in links) return seen === 'unreachable' ? [{ type: 'link-failed', peer }] : []
+    return typeof seen === 'number' ? [{ type: 'link-established', peer, roundTripMs: Math.round(seen) }] : []
+  })
+}

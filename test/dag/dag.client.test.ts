@@ -1,0 +1,215 @@
+// Tests the DAG and the network state with real clients, real signatures and an edge in workerd.
+
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
+import { agreementAccessOf } from '../../client/agreement/access.ts'
+import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
+import { hostOf } from '../../client/core/index.ts'
+import { type Dag, type DagOptions, openDag, openNetworkState, verifyVertex } from '../../client/dag/index.ts'
+import type { Waypost } from '../../client/index.ts'
+import { concat } from '../../protocol/core/base/bytes.ts'
+import { encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { encodeMessage, scopeOf, signVertex } from '../../protocol/dag/crypto/wire.ts'
+import { codeOf, newRoom, openClient, openRoom } from '../support/clients.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { CLOSED } from '../support/tokens.ts'
+import { newUser, openUser } from '../support/users.ts'
+
+const slow = { tags: ['slow'] }
+type Four<Item> = [Item, Item, Item, Item]
+
+let edge: LocalEdge
+beforeAll(async () => {
+  edge = await LocalEdge.start({ vars: { AGREEMENT_ROOMS: '*' } })
+})
+afterAll(() => edge.stop())
+
+const SEATS: DagOptions<string, string> = {
+  validate: ({ value }) => /^\d+[A-F]$/.test(value),
+  apply: ({ author, value }, data) => !data.has(value) && Boolean(data.set(value, author)),
+}
+
+async function agree(count: number, url = edge.url) {
+  const { name, clients, rooms } = await openRoom(url, Array(count).fill({}))
+  const members = clients.map(({ id }) => id)
+  const agreements = await Promise.all(rooms.map((room) => openAgreement(room, { members })))
+  return { name, clients: clients as Four<Waypost>, agreements: agreements as Four<Agreement> }
+}
+
+const openAll = (agreements: readonly Agreement[]) =>
+  Promise.all(agreements.map((each) => openDag(each, 'seats', SEATS))) as Promise<Four<Dag<string, string>>>
+const orderOf = (dag: Pick<Dag, 'history'>) => dag.history().map(({ id }) => id)
+
+it('settles a conflict in the same way for all members, with proofs that verify offline', async () => {
+  const { clients, agreements } = await agree(3)
+  const decisions: unknown[] = []
+  agreements[0].on('decision', (decision) => decisions.push(decision))
+  const dags = await openAll(agreements)
+  const codes = await Promise.all(dags.map((dag) => codeOf(dag.append('1A'))))
+  expect(codes.toSorted()).toEqual(['declined', 'declined', 'none'])
+  const winner = clients[codes.indexOf('none')]?.id
+  for (const dag of dags) {
+    await expect.poll(() => dag.history().length).toBe(3)
+    expect([orderOf(dag), [...dag.data]]).toEqual([orderOf(dags[0]), [['1A', winner]]])
+  }
+  expect(await codeOf(dags[0].append('the cockpit'))).toBe('rejected')
+  await expect(agreements[0].propose('waypost/dag/seats', 1)).rejects.toThrow('reserved')
+  expect(decisions).toEqual([])
+
+  const { id } = agreements[0]
+  const history = dags[1].history()
+  await Promise.all(clients.map((client) => client.close()))
+  for (const { proof, ...vertex } of history) expect(await verifyVertex(proof, id, 'seats')).toEqual(vertex)
+  expect(history.map(({ isAccepted }) => isAccepted)).toEqual([true, false, false])
+  const proof = history[1]?.proof as Uint8Array
+  expect(await codeOf(verifyVertex(proof, id, 'other'))).toBe('unverified')
+  // These positions cover the vertex, its first outcome flag, and the decision.
+  const flagAt = 4 + Buffer.from(proof).readUInt32BE(0) + 4 + 36
+  for (const at of [0, 5, 16, 3_000, flagAt, flagAt + 200, proof.length - 1])
+    expect(await codeOf(verifyVertex(proof.with(at, (proof[at] as number) ^ 1), id, 'seats'))).toBe(
+      'unverified',
+    )
+})
+
+it('exchanges 1,000 vertices without a quorum, and then finalises them with one decision', slow, async () => {
+  const { name, clients, agreements } = await agree(4)
+  await Promise.all([agreements[2].close(), agreements[3].close(), clients[3].close()])
+  const roomOfThird = await clients[2].join(name)
+  // The proposals wait for longer than the test, so only the member that arrives last makes one.
+  const dags = await Promise.all(
+    agreements.slice(0, 2).map((each) => openDag(each, 'seats', { ...SEATS, batchMs: 3_600_000 })),
+  )
+  const startMs = performance.now()
+  const appends = Array.from({ length: 1_000 }, (_, at) =>
+    dags[at % 2]?.append(`${at}A`, { timeoutMs: 110_000 }),
+  )
+  for (const dag of dags) await expect.poll(() => dag.pending, { timeout: 60_000 }).toBe(1_000)
+  const exchangedMs = performance.now()
+  const third = await openDag(await openAgreement(roomOfThird), 'seats', SEATS)
+  const finals = await Promise.all(appends)
+  console.log(
+    `exchanged in ${Math.round(exchangedMs - startMs)} ms; proof of ${finals[0]?.proof.length} bytes`,
+  )
+  expect(new Set(finals.map((vertex) => vertex?.checkpoint))).toEqual(new Set([1]))
+  await expect.poll(() => third.data.size).toBe(1_000)
+})
+
+it('keeps up with a burst of 1,000 vertices from four members, with default settings', slow, async () => {
+  const dags = await openAll((await agree(4)).agreements)
+  const startMs = performance.now()
+  await Promise.all(
+    Array.from({ length: 1_000 }, (_, at) => dags[at % 4]?.append(`${at}A`, { timeoutMs: 110_000 })),
+  )
+  console.log(`final after ${Math.round(performance.now() - startMs)} ms and ${dags[0].checkpoint} decisions`)
+  for (const dag of dags) await expect.poll(() => dag.data.size).toBe(1_000)
+  for (const dag of dags) expect(orderOf(dag)).toEqual(orderOf(dags[0]))
+})
+
+it('bounds the pending vertices of a member', slow, async () => {
+  const { agreements } = await agree(1)
+  const dag = await openDag(agreements[0], 'log', { batchMs: 3_600_000 })
+  const append = () => dag.append(new Uint8Array(16_000), { timeoutMs: 110_000 })
+  expect(await codeOf(Promise.all(Array.from({ length: 400 }, append)))).toBe('queue-full')
+  expect(dag.pending).toBe(393)
+})
+
+it('restores its data after a restart, and lets a late member skip the pruned history', slow, async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'waypost-dag-'))
+  onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
+  const name = newRoom()
+  const start = async (identity: string) => {
+    const client = await openClient(edge.url, { identity, directory })
+    return { client, agreement: await openAgreement(await client.join(name)) }
+  }
+  const ada = await start('ada')
+  const first = await openDag(ada.agreement, 'seats', { ...SEATS, batchMs: 1 })
+  for (let row = 1; row <= 34; row++) await first.append(`${row}A`)
+  expect([first.checkpoint, first.history().length]).toEqual([34, 32])
+
+  const bob = await start('bob')
+  expect(await codeOf(openDag(bob.agreement, 'seats', { ...SEATS, timeoutMs: 1_000 }))).toBe('timeout')
+  await ada.agreement.updateMembers([ada.client.id, bob.client.id])
+  const late = await openDag(bob.agreement, 'seats', SEATS)
+  expect([late.data, late.history()]).toEqual([first.data, []])
+  await late.append('1B')
+  await expect.poll(() => first.checkpoint).toBe(35)
+
+  await Promise.all([ada.client.close(), bob.client.close()])
+  const alone = await openDag((await start('ada')).agreement, 'seats', SEATS)
+  expect([alone.data.size, alone.error?.code]).toEqual([35, 'too-few-peers'])
+  const other = await openDag((await start('bob')).agreement, 'seats', SEATS)
+  expect(await codeOf(other.append('1A'))).toBe('declined')
+})
+
+it('ignores the forged and invalid vertices of a member, and its proposal of junk', slow, async () => {
+  const { clients, agreements } = await agree(4)
+  const dags = await openAll(agreements.slice(0, 3))
+  const host = hostOf(clients[3], 'dag')
+  const scope = scopeOf(agreements[3].id, 'seats')
+  const sign = (value: string, signed = scope) =>
+    signVertex(signed, host.self, { seen: 0, timeMs: 0, parents: [], value: encodeCbor([value], 'value') })
+  const vertices = [
+    await sign('the cockpit'),
+    await sign('1A', scopeOf(agreements[3].id, 'other')),
+    await sign('2A'),
+  ]
+  const access = agreementAccessOf(agreements[3], 'test')
+  let isDecided = false
+  for (const key of ['waypost/dag/seats', 'waypost/dag/unopened'])
+    access.propose(key, Uint8Array.of(1), host.signal).then(
+      () => (isDecided = true),
+      () => {},
+    )
+  for (const vertex of vertices)
+    await host.send(clients[0].id, concat([scope, encodeMessage({ kind: 'vertices', vertices: [vertex] })]))
+  await dags[1].append('3A')
+  for (const dag of dags) await expect.poll(() => [...dag.data.keys()].sort()).toEqual(['2A', '3A'])
+  expect(isDecided).toBe(false)
+})
+
+it('lets both devices of a user append on a closed edge', slow, async () => {
+  const closed = await LocalEdge.start({ vars: { ...CLOSED, AGREEMENT_ROOMS: '*' } })
+  onTestFinished(() => closed.stop())
+  const [name, ada, bob] = [newRoom(), newUser('ada'), newUser('bob')]
+  const clients = [
+    await openUser(closed.url, ada),
+    await openUser(closed.url, ada, 2),
+    await openUser(closed.url, bob),
+  ]
+  const rooms = await Promise.all(clients.map((client) => client.join(name)))
+  const agreements: Agreement[] = []
+  for (const room of rooms)
+    agreements.push(await openAgreement(room, { members: [{ userId: ada }, { userId: bob }] }))
+  const dags = await openAll(agreements)
+  const codes = await Promise.all(
+    [dags[0].append('1A'), dags[1].append('1A'), dags[1].append('2A')].map(codeOf),
+  )
+  expect(codes.toSorted()).toEqual(['declined', 'none', 'none'])
+  for (const dag of dags) await expect.poll(() => orderOf(dag)).toEqual(orderOf(dags[1]))
+})
+
+it('records nodes that join and leave, and links that are established and fail', slow, async () => {
+  const { clients, agreements } = await agree(7)
+  const states = await Promise.all(
+    agreements.map((each) => openNetworkState(each, { capabilities: ['relay'] })),
+  )
+  const [network, , leaver] = states as Four<(typeof states)[number]>
+  const changes = () => network.history().flatMap(({ value, isAccepted }) => (isAccepted ? [value] : []))
+  const linkCounts = () => [...network.data.values()].map(({ links }) => Object.keys(links).length)
+  await expect.poll(linkCounts, { timeout: 60_000 }).toEqual(Array(7).fill(6))
+  expect(network.data.get(clients[1].id)?.capabilities).toEqual(['relay'])
+
+  await leaver.leave()
+  await clients[3].close()
+  await expect.poll(linkCounts, { timeout: 60_000 }).toEqual(Array(5).fill(4))
+  expect(changes().filter(({ type }) => type === 'node-left')).toEqual([
+    { type: 'node-left', peer: clients[2].id, isGraceful: true },
+    { type: 'node-left', peer: clients[3].id, isGraceful: false },
+  ])
+
+  // Blocking ends the link between two nodes, while both stay in the room.
+  await clients[0].block(clients[1].id)
+  await expect.poll(changes, { timeout: 40_000 }).toContainEqual({ type: 'link-failed', peer: clients[1].id })
+})

@@ -1,0 +1,202 @@
+// Runs real DAG machines in virtual time, on a network that delays and loses messages.
+//
+// Signatures are not simulated, and the agreement is idealised, because it has a simulation of its own: it decides the first proposal that
+// over two thirds of the members approve. Hostile members approve everything and answer no request. Their attacks are in the tests.
+
+import { Writer } from '../../protocol/core/base/bytes.ts'
+import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { type Apply, type Batch, batchOf, dataOf, FIRST_CHECKPOINT } from '../../protocol/dag/batch.ts'
+import { idOf, type Message, type Vertex } from '../../protocol/dag/crypto/wire.ts'
+import { DagMachine, type Effect, type Input, type Peer } from '../../protocol/dag/machine.ts'
+import { Random } from '../sim/random.ts'
+
+/** The size of a real vertex with a small value. All simulated vertices share these bytes. */
+const BYTES = new Uint8Array(5_400)
+
+export const contentOf = ({ value }: Vertex) => decodeCbor(value)[0] as string
+const validate = (vertex: Vertex) => contentOf(vertex) !== 'invalid'
+/** The first vertex that names a seat gets it. */
+export const apply: Apply = (vertex, data) => {
+  const seat = contentOf(vertex)
+  return !seat.startsWith('seat') || (!data.has(seat) && Boolean(data.set(seat, vertex.id)))
+}
+
+export class Device implements Peer {
+  readonly id: string
+  readonly connectionId: string
+  readonly votes: boolean
+  machine!: DagMachine
+  isOnline = true
+  apply = apply
+  /** The final vertices that the device has seen, and the checkpoints to which it has skipped. */
+  readonly final: string[] = []
+  readonly skips: number[] = []
+  readonly drops: string[] = []
+  mismatches = 0
+  previous: string | undefined
+  disk = { checkpoint: FIRST_CHECKPOINT, batches: [] as Vertex[][] }
+
+  constructor(id: string, connectionId: string, votes: boolean) {
+    this.id = id
+    this.connectionId = connectionId
+    this.votes = votes
+  }
+
+  get data() {
+    return dataOf(this.machine.checkpoint)
+  }
+}
+
+interface Proposal {
+  readonly proposer: string
+  readonly summary: Uint8Array
+  readonly approvals: Set<string>
+}
+
+export class World {
+  nowMs = 0
+  loss = 0
+  readonly random: Random
+  readonly devices: Device[] = []
+  readonly hostile: Peer[]
+  members: string[]
+  readonly decisions: Uint8Array[] = []
+  /** Every batch that an honest member has approved. */
+  readonly approved: Batch[] = []
+  readonly #open = new Map<string, Proposal>()
+  #events: { readonly atMs: number; run(): void }[] = []
+  #count = 0
+
+  constructor(seed: number | string, honest: number, hostile: number) {
+    this.random = new Random(seed)
+    this.hostile = Array.from({ length: hostile }, (_, at) => ({
+      id: `evil${at}`,
+      connectionId: `evil${at}`,
+    }))
+    const ids = Array.from({ length: honest }, (_, at) => `member${at}`)
+    this.members = [...ids, ...this.hostile.map(({ id }) => id)]
+    for (const id of ids) this.addDevice(id, true)
+  }
+
+  addDevice(id: string, votes = false): Device {
+    const device = new Device(id, `device${this.devices.length}`, votes)
+    this.devices.push(device)
+    this.restart(device)
+    return device
+  }
+
+  /** Starts the device from its disk. Like the agreement, it then repeats all decisions and open proposals. */
+  restart(device: Device): void {
+    device.isOnline = true
+    device.machine = new DagMachine({
+      self: device.id,
+      batchMs: 250,
+      random: () => this.random.unit(),
+      apply: (vertex, data) => device.apply(vertex, data),
+      validate,
+      members: () => this.members,
+      peers: () =>
+        [...this.devices.filter((each) => each !== device && each.isOnline), ...this.hostile].filter(
+          ({ id }) => this.members.includes(id),
+        ),
+      mayPropose: () => device.votes,
+    })
+    this.dispatch(device, { kind: 'restore', ...device.disk })
+    for (const summary of this.decisions) this.dispatch(device, { kind: 'decided', summary })
+    for (const [id, proposal] of device.votes ? this.#open : [])
+      this.dispatch(device, { kind: 'asked', id, ...proposal })
+  }
+
+  vertex(
+    author: string,
+    content: string,
+    parents: readonly string[] = [],
+    seen = this.decisions.length,
+  ): Vertex {
+    const id = idOf(
+      new Writer()
+        .u32(seen)
+        .u32(this.#count++)
+        .done(),
+    )
+    return { id, author, seen, parents, timeMs: 0, value: encodeCbor([content], 'value'), bytes: BYTES }
+  }
+
+  append(device: Device, content = 'note'): Vertex {
+    const { pool, checkpoint } = device.machine
+    const vertex = this.vertex(device.id, content, pool.parentsAfter(device.previous), checkpoint.number)
+    device.previous = vertex.id
+    this.dispatch(device, { kind: 'append', vertex })
+    return vertex
+  }
+
+  send(from: Peer, to: Peer, message: Message): void {
+    if (!(to instanceof Device) || this.random.chance(this.loss)) return
+    this.#after(10 + this.random.below(80), () => this.dispatch(to, { kind: 'message', from, message }))
+  }
+
+  /** Returns the summary of a batch that follows the first device's checkpoint. */
+  summaryOf(vertices: readonly Vertex[], rule = apply): Uint8Array {
+    return batchOf((this.devices[0] as Device).machine.checkpoint, vertices, rule)[0].summary
+  }
+
+  propose(proposer: string, summary: Uint8Array): void {
+    const id = `proposal${this.#count++}`
+    this.#open.set(id, { proposer, summary, approvals: new Set(this.hostile.map((each) => each.id)) })
+    this.#after(20, () => {
+      for (const device of this.devices)
+        if (device.votes && this.#open.has(id))
+          this.dispatch(device, { kind: 'asked', id, proposer, summary })
+    })
+  }
+
+  dispatch(device: Device, input: Input): void {
+    if (device.isOnline)
+      for (const effect of device.machine.receive(input, this.nowMs)) this.#perform(device, effect)
+  }
+
+  run(durationMs: number): void {
+    for (const endMs = this.nowMs + durationMs; this.nowMs < endMs; this.nowMs += 10) {
+      const due = this.#events.filter(({ atMs }) => atMs <= this.nowMs)
+      this.#events = this.#events.filter(({ atMs }) => atMs > this.nowMs)
+      for (const event of due) event.run()
+      for (const device of this.devices)
+        if ((device.machine.wakeAtMs ?? Infinity) <= this.nowMs) this.dispatch(device, { kind: 'wake' })
+    }
+  }
+
+  #after(delayMs: number, run: () => void): void {
+    this.#events.push({ atMs: this.nowMs + delayMs, run })
+  }
+
+  #perform(device: Device, effect: Effect): void {
+    if (effect.kind === 'send') for (const to of effect.to) this.send(device, to, effect.message)
+    else if (effect.kind === 'dropped') device.drops.push(effect.reason)
+    else if (effect.kind === 'mismatch') device.mismatches++
+    else if (effect.kind === 'propose') {
+      // The agreement closes a proposal that was made without knowing the newest decision.
+      if (device.machine.checkpoint.number === this.decisions.length) this.propose(device.id, effect.summary)
+    } else if (effect.kind === 'approve') {
+      device.disk.batches.push([...effect.batch.vertices])
+      this.approved.push(effect.batch)
+      this.#after(100, () => this.#approve(device.id, effect.id))
+    } else if (effect.kind === 'checkpoint') {
+      device.disk = { checkpoint: effect.checkpoint, batches: [] }
+      if (effect.batch === undefined) device.skips.push(effect.checkpoint.number)
+      else device.final.push(...effect.batch.vertices.map(({ id }) => id))
+    }
+  }
+
+  #approve(member: string, id: string): void {
+    const proposal = this.#open.get(id)
+    if (proposal === undefined || 3 * proposal.approvals.add(member).size <= 2 * this.members.length) return
+    const closed = [...this.#open.keys()]
+    this.#open.clear()
+    this.decisions.push(proposal.summary)
+    for (const device of this.devices)
+      this.#after(20, () => {
+        for (const each of closed) this.dispatch(device, { kind: 'unasked', id: each })
+        this.dispatch(device, { kind: 'decided', summary: proposal.summary })
+      })
+  }
+}
