@@ -154,7 +154,7 @@ export async function openNetworkState(
   const access = agreementAccessOf(agreement, 'openNetworkState')
   checkOptions('openNetworkState', options, ['capabilities', 'timeoutMs', 'signal'])
   const { capabilities = [], ...limits } = options
-  const { self, links, reportFailure } = hostOf(access.waypost, 'dag')
+  const { self, links, isBlocked, reportFailure } = hostOf(access.waypost, 'dag')
   const joined: TopologyChange = { type: 'node-joined', peer: self.id, capabilities }
   if (!isValidChange({ author: self.id, value: joined }))
     throw new TypeError(
@@ -167,7 +167,9 @@ export async function openNetworkState(
   })
   const observe = (peer: string) => {
     const endpoints = access.peers().filter(({ id }) => id === peer)
-    if (endpoints.length === 0) return dag.state === 'connected' ? 'absent' : 'unreachable'
+    // A peer that we have blocked, or cannot see without the edge, may well still be there for the others.
+    if (endpoints.length === 0)
+      return dag.state === 'connected' && !isBlocked(peer) ? 'absent' : 'unreachable'
     const link = endpoints.map((endpoint) => links.of(endpoint)).find((each) => each?.isReachable)
     return link === undefined ? 'unreachable' : link.roundTripMs
   }

@@ -213,7 +213,11 @@ export class OpenDag {
     if (message?.kind !== 'vertices') return message
     const vertices: wire.Vertex[] = []
     for (const each of message.vertices) {
-      const vertex = await wire.checkVertex(this.#host.suite, this.#scope, each)
+      if (each.length < KIB) return undefined // Too short to hold a signature.
+      const id = wire.idOf(each)
+      if (this.machine.pool.isSettled(id)) continue
+      const vertex =
+        this.machine.pool.get(id) ?? (await wire.checkVertex(this.#host.suite, this.#scope, each))
       if (vertex === undefined || this.#resource.closed.aborted) return undefined
       vertices.push(vertex)
     }

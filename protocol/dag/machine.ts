@@ -132,7 +132,7 @@ export class DagMachine implements Machine<Input, Effect> {
           this.#keep(batchOf(this.checkpoint, vertices, this.#context.apply))
         return
       case 'append':
-        this.pool.add(input.vertex)
+        if (this.pool.get(input.vertex.id) === undefined) this.pool.add(input.vertex)
         return this.#send(this.#context.peers(), { kind: 'vertices', vertices: [input.vertex] })
       case 'message':
         if (input.message.kind === 'sync') return this.#answer(input.from, input.message, nowMs)

@@ -20,6 +20,9 @@ export class Pool {
   readonly waiting = new Map<string, Vertex>()
   readonly #tips = new Set<string>()
   readonly #bytes = new Map<string, number>()
+  /** Each waiting vertex is either unchecked, or listed under a parent that it lacks. */
+  #unchecked: Vertex[] = []
+  readonly #blocked = new Map<string, Set<Vertex>>()
   #recent = new Set<string>()
   #number = 0
 
@@ -37,21 +40,26 @@ export class Pool {
 
   add(vertex: Vertex): void {
     this.waiting.set(vertex.id, vertex)
+    this.#unchecked.push(vertex)
     this.#bytes.set(vertex.author, this.bytesOf(vertex.author) + vertex.bytes.length)
   }
 
   /** Returns the waiting vertices that have become ready. */
   promote(nowMs: number): Vertex[] {
     const promoted: Vertex[] = []
-    for (let before = -1; before < promoted.length; ) {
-      before = promoted.length
-      for (const vertex of this.waiting.values()) {
-        if (!this.#isReady(vertex)) continue
-        this.waiting.delete(vertex.id)
-        this.#addReady({ vertex, atMs: nowMs, number: this.#number })
-        promoted.push(vertex)
+    for (const vertex of this.#unchecked) {
+      const missing = this.#missingFor(vertex)
+      if (missing !== undefined) {
+        this.#blocked.set(missing, (this.#blocked.get(missing) ?? new Set()).add(vertex))
+        continue
       }
+      this.waiting.delete(vertex.id)
+      this.#addReady({ vertex, atMs: nowMs, number: this.#number })
+      promoted.push(vertex)
+      this.#unchecked.push(...(this.#blocked.get(vertex.id) ?? []))
+      this.#blocked.delete(vertex.id)
     }
+    this.#unchecked = []
     return promoted
   }
 
@@ -61,13 +69,14 @@ export class Pool {
     const isKept = ({ id, author }: Vertex) => !this.isSettled(id) && members.includes(author)
     this.#number = number
     this.#recent = new Set(recent)
-    for (const each of [this.ready, this.waiting, this.#tips, this.#bytes]) each.clear()
+    for (const each of [this.ready, this.waiting, this.#blocked, this.#tips, this.#bytes]) each.clear()
     for (const entry of ready) {
-      if (!isKept(entry.vertex) || !this.#isReady(entry.vertex)) continue
+      if (!isKept(entry.vertex) || this.#missingFor(entry.vertex) !== undefined) continue
       this.add(entry.vertex)
       this.#addReady(entry)
     }
     this.waiting.clear()
+    this.#unchecked = []
     for (const vertex of waiting) if (isKept(vertex)) this.add(vertex)
   }
 
@@ -113,8 +122,11 @@ export class Pool {
     return [...done]
   }
 
-  #isReady({ seen, parents }: Vertex): boolean {
-    return seen <= this.#number && parents.every((id) => this.ready.has(id) || this.isSettled(id))
+  /** Returns the parent that the vertex is waiting for, or its own id if it is waiting for a later checkpoint. */
+  #missingFor({ id, seen, parents }: Vertex): string | undefined {
+    return seen > this.#number
+      ? id
+      : parents.find((parent) => !this.ready.has(parent) && !this.isSettled(parent))
   }
 
   #addReady(entry: Entry): void {

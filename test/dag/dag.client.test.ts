@@ -88,7 +88,10 @@ it('exchanges 1,000 vertices without a quorum, and then finalises them with one 
   for (const dag of dags) await expect.poll(() => dag.pending, { timeout: 60_000 }).toBe(1_000)
   const exchangedMs = performance.now()
   const third = await openDag(await openAgreement(roomOfThird), 'seats', SEATS)
+  await expect.poll(() => third.pending + third.data.size, { timeout: 60_000 }).toBe(1_000)
+  const heldMs = performance.now()
   const finals = await Promise.all(appends)
+  console.log(`decided ${Math.round(performance.now() - heldMs)} ms after a quorum held them`)
   console.log(
     `exchanged in ${Math.round(exchangedMs - startMs)} ms; proof of ${finals[0]?.proof.length} bytes`,
   )
@@ -201,15 +204,15 @@ it('records nodes that join and leave, and links that are established and fail',
   await expect.poll(linkCounts, { timeout: 60_000 }).toEqual(Array(7).fill(6))
   expect(network.data.get(clients[1].id)?.capabilities).toEqual(['relay'])
 
-  await leaver.leave()
-  await clients[3].close()
-  await expect.poll(linkCounts, { timeout: 60_000 }).toEqual(Array(5).fill(4))
-  expect(changes().filter(({ type }) => type === 'node-left')).toEqual([
-    { type: 'node-left', peer: clients[2].id, isGraceful: true },
-    { type: 'node-left', peer: clients[3].id, isGraceful: false },
-  ])
-
   // Blocking ends the link between two nodes, while both stay in the room.
   await clients[0].block(clients[1].id)
   await expect.poll(changes, { timeout: 40_000 }).toContainEqual({ type: 'link-failed', peer: clients[1].id })
+
+  await leaver.leave()
+  await clients[1].close()
+  await expect.poll(linkCounts, { timeout: 60_000 }).toEqual(Array(5).fill(4))
+  expect(changes().filter(({ type }) => type === 'node-left')).toEqual([
+    { type: 'node-left', peer: clients[2].id, isGraceful: true },
+    { type: 'node-left', peer: clients[1].id, isGraceful: false },
+  ])
 })

@@ -106,7 +106,9 @@ it('never votes for a false outcome, an empty batch, or a vertex that is already
   expect([ada.final, ada.data.get(contentOf(old))]).toEqual([[old.id, vertex.id], old.id])
 })
 
-it('bounds a flood, and makes progress although each member holds a different part of it', () => {
+it('bounds a flood, and makes progress although each member holds a different part of it', {
+  tags: ['slow'],
+}, () => {
   const { world, evil, give } = four()
   for (const device of world.devices)
     give(device, ...Array.from({ length: 2_000 }, () => world.vertex(evil.id, 'spam')))
