@@ -31,11 +31,18 @@ import {
   type Resource,
   type Waypost,
 } from '../core/index.ts'
-import { type AgreementAccess, isFeatureKey } from './access.ts'
-import type { Agreement, AgreementEvents, AgreementOptions, Decision } from './api.ts'
+import type { Agreement, AgreementEvents, AgreementOptions, Decision, Proposal } from './api.ts'
 import { Member, type Report } from './member.ts'
 import { checkMembers, idsOf, isThisDevice, listOf } from './members.ts'
-import { type Content, checkProposal, decisionOf, namesOf, Proposals } from './proposals.ts'
+import {
+  type Content,
+  checkProposal,
+  decisionOf,
+  isFeatureKey,
+  namesOf,
+  Proposals,
+  proposalOf,
+} from './proposals.ts'
 
 /** The room in which the members meet. */
 export interface Scope {
@@ -55,6 +62,9 @@ export interface Scope {
   release?(): void
 }
 
+/** A feature that has claimed a reserved key. It is asked about all proposals for the key, including its own. */
+type Claimant = { asked(proposal: Proposal): void; decided(decision: Decision): void }
+
 export class OpenAgreement {
   readonly edge: FeatureSocket
   readonly #host: FeatureHost
@@ -63,6 +73,7 @@ export class OpenAgreement {
   readonly #opening = Promise.withResolvers<OpenAgreement>()
   readonly #resource: Resource<AgreementEvents>
   readonly #newest = new Map<string, Decision>()
+  readonly #claimants = new Map<string, Claimant>()
   /** Undefined until we have the founding record. */
   #parts: { readonly member: Member; readonly proposals: Proposals } | undefined
   #frames: Promise<unknown> = Promise.resolve()
@@ -249,6 +260,8 @@ export class OpenAgreement {
     const { ledger, decisions } = member.machine
     switch (report.kind) {
       case 'requestApproval':
+        if (isFeatureKey(report.vertex.key))
+          return this.#claimants.get(report.vertex.key)?.asked(proposalOf(report.vertex))
         return void proposals.requestApproval(report.vertex)
       case 'withdraw':
         return void proposals.withdraw(report.vertex).catch((error) => this.#resource.end(error))
@@ -268,6 +281,7 @@ export class OpenAgreement {
       }
       case 'decided': {
         const decision = decisionOf(ledger.founding, decisions, report.certificate)
+        this.#claimants.get(decision.key)?.decided(decision)
         if (decision.key.startsWith('withdrawn/') || isFeatureKey(decision.key))
           return proposals.decided(decision)
         this.#newest.set(decision.key, decision)
@@ -279,19 +293,32 @@ export class OpenAgreement {
     }
   }
 
-  access(): AgreementAccess {
+  /** Returns what another feature needs in order to make decisions. See access.ts. */
+  access() {
     const { member, proposals } = this.#parts as { member: Member; proposals: Proposals }
-    const { ledger } = member.machine
+    const { ledger, decisions } = member.machine
     const isMember = (peer: string) => ledger.epoch.has(peer) && !ledger.isBanned(peer)
     return {
+      ...this.#scope,
       id: ledger.founding.id,
-      waypost: this.#scope.waypost,
       members: () => ledger.epoch.members.filter(isMember),
+      /** The other endpoints of those members that are in the room and may send. */
       peers: () => this.#voters.filter(({ id }) => isMember(id)),
       isVoting: () => member.isVoting,
-      requireSend: () => this.#scope.requireSend?.(),
-      claim: (key, signal, claimant) => proposals.claim(key, signal, claimant),
-      propose: (key, value, signal) => proposals.propose({ key, value }, { signal, timeoutMs: Infinity }),
+      isOpen: (id: string) => ledger.open.has(id),
+      approve: (id: string) => member.dispatch({ kind: 'approved', vertex: id }),
+      propose: (key: string, value: unknown, signal: AbortSignal) =>
+        proposals.propose({ key, value }, { signal, timeoutMs: Infinity }),
+      /** Reports the key's past decisions and open proposals, and then new ones until the signal aborts. */
+      claim: (key: string, signal: AbortSignal, claimant: Claimant) => {
+        signal.throwIfAborted()
+        this.#claimants.set(key, claimant)
+        signal.addEventListener('abort', () => this.#claimants.delete(key))
+        for (const each of decisions)
+          if (each.vertex.key === key) claimant.decided(decisionOf(ledger.founding, decisions, each))
+        for (const each of ledger.open.values())
+          if (each.key === key && member.isVoting) claimant.asked(proposalOf(each))
+      },
     }
   }
 

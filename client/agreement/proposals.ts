@@ -17,8 +17,7 @@ import {
   oncePerMicrotask,
   within,
 } from '../core/index.ts'
-import { type Claimant, isFeatureKey } from './access.ts'
-import type { AgreementOptions, Decision, OpenProposal, Proposal } from './api.ts'
+import type { AgreementOptions, Decision, Proposal } from './api.ts'
 import type { Member } from './member.ts'
 
 const KEY_BYTES_MAX = 255
@@ -61,6 +60,9 @@ export function decisionOf(
 }
 
 export const isPeerList = (value: unknown): value is string[] => Array.isArray(value) && value.every(isPeerId)
+
+/** Returns true if the key is reserved for another feature. See access.ts. */
+export const isFeatureKey = (key: string): boolean => key.startsWith('waypost/')
 
 export function checkProposal(key: string, value: unknown): void {
   if (typeof key !== 'string') throw new TypeError('propose: the key must be a string')
@@ -112,7 +114,6 @@ export class Proposals {
   readonly #approvalRequests = new Map<string, AbortController>()
   readonly #withdrawn = new WeakSet<Vertex>()
   readonly #unanswered = new Set<Vertex>()
-  readonly #claimants = new Map<string, Claimant>()
   /** Undefined until the first handle has opened. No question is answered before that. */
   #approvesByDefault: boolean | undefined
   #count = 0
@@ -135,25 +136,13 @@ export class Proposals {
     handle.own(this.#askAgain)
   }
 
-  claim(key: string, signal: AbortSignal, claimant: Claimant): void {
-    const { ledger, decisions } = this.#member.machine
-    signal.throwIfAborted()
-    this.#claimants.set(key, claimant)
-    signal.addEventListener('abort', () => this.#claimants.delete(key))
-    for (const each of decisions)
-      if (each.vertex.key === key) claimant.decided(decisionOf(ledger.founding, decisions, each))
-    this.#repeatRequests((vertex) => vertex.key === key)
-  }
-
-  readonly #askAgain = oncePerMicrotask(() => this.#repeatRequests(({ key }) => !isFeatureKey(key)))
-
-  #repeatRequests(isAffected: (vertex: Vertex) => boolean): void {
-    for (const vertex of [...this.#unanswered].filter(isAffected)) {
+  readonly #askAgain = oncePerMicrotask(() => {
+    for (const vertex of [...this.#unanswered]) {
       this.#approvalRequests.get(vertex.id)?.abort()
       this.#approvalRequests.delete(vertex.id)
       void this.requestApproval(vertex)
     }
-  }
+  })
 
   async propose(content: Content, callOptions: CallOptions): Promise<Decision> {
     const { key, value } = content
@@ -197,14 +186,16 @@ export class Proposals {
     // a room, where the edge could be posing as a member.
     const isNetworkList = ledger.isOfNetwork && vertex.key === 'members'
     let isApproved = true
-    const isOfFeature = isFeatureKey(vertex.key)
-    if ((isOfFeature || vertex.proposer !== self) && !isNetworkList && !isHousekeeping(vertex.key)) {
+    if (vertex.proposer !== self && !isNetworkList && !isHousekeeping(vertex.key)) {
       if (this.#approvalRequests.has(vertex.id)) return
       const request = new AbortController()
       this.#approvalRequests.set(vertex.id, request)
       this.#unanswered.add(vertex)
       request.signal.addEventListener('abort', () => this.#unanswered.delete(vertex))
-      const answers = this.#ask({ ...proposalOf(vertex), signal: request.signal })
+      // Supernodes need explicit approval, or a single member could change the topology of the whole network.
+      const answers = this.#approvesByDefault
+        ? [!this.#namesSupernodes(vertex.key)]
+        : this.#approver.emit('approve', { ...proposalOf(vertex), signal: request.signal } as never)
       isApproved = (await Promise.all(answers)).every((answer) => answer === true)
       if (request.signal.aborted || answers.length === 0) return
       this.#unanswered.delete(vertex)
@@ -222,7 +213,6 @@ export class Proposals {
 
   decided(decision: Decision): void {
     this.#waiting.get(decision.id)?.resolve(decision)
-    this.#claimants.get(decision.key)?.decided(decision)
     this.#abortApprovalRequests()
   }
 
@@ -236,14 +226,6 @@ export class Proposals {
   close(error: WaypostError): void {
     this.#closing.abort(error)
     this.#abortApprovalRequests()
-  }
-
-  /** Returns the answers of everyone who has a say. Without any, we abstain. */
-  #ask(proposal: OpenProposal): unknown[] {
-    if (isFeatureKey(proposal.key)) return [this.#claimants.get(proposal.key)?.approve(proposal) ?? []].flat()
-    // Supernodes need explicit approval, or a single member could change the topology of the whole network.
-    if (this.#approvesByDefault) return [!this.#namesSupernodes(proposal.key)]
-    return this.#approver.emit('approve', proposal as never)
   }
 
   #sign(content: Content): Promise<Vertex> {

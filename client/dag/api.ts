@@ -27,7 +27,7 @@ export interface Dag<Value = unknown, Entry = unknown> extends Handle {
   /**
    * Signs a vertex, sends it to the members at once, and resolves when it is final. You need not wait before you append the next one.
    *
-   * @throws {WaypostError} `declined` if it has lost a conflict, `rejected` if it is invalid or has expired, and `queue-full` if this member
+   * @throws {WaypostError} `declined` if it has lost a conflict, `rejected` if it is invalid, and `queue-full` if this member
    * has too many pending vertices. After a `timeout`, it may still become final.
    * @example
    * const { proof } = await dag.append({ seat: '12A' })

@@ -2,13 +2,8 @@
 
 import * as t from '../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { checkVertex, digestOf, ORDER, PROOF, SUMMARY, scopeOf } from '../../protocol/dag/crypto/wire.ts'
-import {
-  applyChange,
-  changesFor,
-  isValidChange,
-  type TopologyChange,
-} from '../../protocol/dag/network-state.ts'
+import * as wire from '../../protocol/dag/crypto/wire.ts'
+import { applyChange, changesFor, isValidChange } from '../../protocol/dag/network-state.ts'
 import { type Agreement, agreementAccessOf, verifyDecision } from '../agreement/index.ts'
 import {
   type CallOptions,
@@ -21,19 +16,10 @@ import {
   openSuite,
 } from '../core/index.ts'
 import type { Dag, DagEvents, DagOptions, NetworkState, NetworkStateOptions, VerifiedVertex } from './api.ts'
-import { keyOf, OpenDag, summaryOf, vertexOf } from './open-dag.ts'
+import { keyOf, OpenDag, vertexOf } from './open-dag.ts'
 
 export type { NetworkNode, TopologyChange } from '../../protocol/dag/network-state.ts'
-export type {
-  Dag,
-  DagEvents,
-  DagOptions,
-  FinalVertex,
-  NetworkState,
-  NetworkStateOptions,
-  VerifiedVertex,
-  Vertex,
-} from './api.ts'
+export type * from './api.ts'
 
 type AnyAgreement = Pick<Agreement, 'id' | 'members' | keyof Handle>
 
@@ -59,9 +45,7 @@ export async function openDag<Value = unknown, Entry = unknown>(
 ): Promise<Dag<Value, Entry>> {
   const access = agreementAccessOf(agreement, 'openDag')
   if (typeof name !== 'string' || !/^[\w ./:-]{1,100}$/.test(name))
-    throw new TypeError(
-      'openDag: the name must have 1 to 100 letters, digits, spaces or characters from _./:-',
-    )
+    throw new TypeError('openDag: the name must have 1 to 100 letters, digits, spaces or _./:-')
   checkOptions('openDag', options, ['validate', 'apply', 'batchMs', 'timeoutMs', 'signal'])
   const { validate, apply, batchMs } = options
   checkDuration('openDag: batchMs', batchMs, 3_600_000)
@@ -76,7 +60,7 @@ export async function openDag<Value = unknown, Entry = unknown>(
     settings: { validate, apply, batchMs },
     parent: agreement,
     create: (resource) => {
-      const dag = new OpenDag(host, access, name, options as DagOptions, resource)
+      const dag = new OpenDag(access, host, resource, { ...(options as DagOptions), name })
       dagsOf(host).add(dag)
       resource.closed.addEventListener('abort', () => dagsOf(host).delete(dag))
       resource.timeoutError = () =>
@@ -87,12 +71,12 @@ export async function openDag<Value = unknown, Entry = unknown>(
     },
     api: (dag, handle) => {
       const { on } = agreement as Agreement
-      handle.own(on('state', () => dag.showState(agreement)))
+      const changesMembers = (key: string) => key === 'members' || key.startsWith('ban/')
       handle.own(
-        on('decision', ({ key }) => (key === 'members' || key.startsWith('ban/')) && dag.membersChanged()),
+        on('decision', ({ key }) => changesMembers(key) && dag.runner.dispatch({ kind: 'membersChanged' })),
       )
+      handle.own(on('state', () => dag.showState(agreement)))
       dag.showState(agreement)
-      dag.membersChanged()
       const api: Omit<Dag, keyof Handle> = {
         get data() {
           return dag.data
@@ -127,12 +111,12 @@ export async function verifyVertex<Value = unknown>(
   name: string,
 ): Promise<VerifiedVertex<Value>> {
   if (!(proof instanceof Uint8Array)) throw new TypeError('verifyVertex: the proof must be a Uint8Array')
-  const parts = t.tryDecode(PROOF, proof.slice())
+  const parts = t.tryDecode(wire.PROOF, proof.slice())
   const decision = parts && (await verifyDecision(parts.decision, id))
-  const summary = decision?.key === keyOf(name) ? t.tryDecode(SUMMARY, summaryOf(decision.value)) : undefined
-  if (parts && summary?.order === digestOf(parts.order)) {
-    const vertex = await checkVertex(await openSuite(), scopeOf(id, name), parts.vertex)
-    for (const [index, entry] of (t.tryDecode(ORDER, parts.order) ?? []).entries())
+  const summary = decision?.key === keyOf(name) ? wire.decodeValue(wire.SUMMARY, decision.value) : undefined
+  if (parts && summary?.order === wire.digestOf(parts.order)) {
+    const vertex = await wire.checkVertex(await openSuite(), wire.scopeOf(id, name), parts.vertex)
+    for (const [index, entry] of (t.tryDecode(wire.ORDER, parts.order) ?? []).entries())
       if (entry.id === vertex?.id)
         return { ...vertexOf(vertex), ...entry, checkpoint: summary.number, index } as VerifiedVertex<Value>
   }
@@ -155,16 +139,11 @@ export async function openNetworkState(
   checkOptions('openNetworkState', options, ['capabilities', 'timeoutMs', 'signal'])
   const { capabilities = [], ...limits } = options
   const { self, links, isBlocked, reportFailure } = hostOf(access.waypost, 'dag')
-  const joined: TopologyChange = { type: 'node-joined', peer: self.id, capabilities }
+  const joined = { type: 'node-joined', peer: self.id, capabilities } as const
   if (!isValidChange({ author: self.id, value: joined }))
-    throw new TypeError(
-      'openNetworkState: capabilities must be an array of strings, of up to about 900 bytes',
-    )
-  const dag = await openDag(agreement, 'waypost/network', {
-    ...limits,
-    validate: isValidChange,
-    apply: applyChange,
-  })
+    throw new TypeError('openNetworkState: capabilities must be strings, of up to 900 bytes in total')
+  const rules = { validate: isValidChange, apply: applyChange }
+  const dag = await openDag(agreement, 'waypost/network', { ...limits, ...rules })
   const observe = (peer: string) => {
     const endpoints = access.peers().filter(({ id }) => id === peer)
     // A peer that we have blocked, or cannot see without the edge, may well still be there for the others.
@@ -189,13 +168,10 @@ export async function openNetworkState(
   const timer = setInterval(report, REPORT_INTERVAL_MS)
   dag.signal.addEventListener('abort', () => clearInterval(timer))
   void report()
-  const leave = async (callOptions?: CallOptions) => {
+  const leave = (callOptions?: CallOptions) => {
     clearInterval(timer)
-    try {
-      await dag.append({ type: 'node-left', peer: self.id, isGraceful: true }, callOptions)
-    } finally {
-      await dag.close()
-    }
+    const left = dag.append({ type: 'node-left', peer: self.id, isGraceful: true }, callOptions)
+    return left.then(() => {}).finally(() => dag.close())
   }
   return Object.assign(dag, { leave })
 }

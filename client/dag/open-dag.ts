@@ -1,18 +1,17 @@
-// Hosts the DAG machine in a client. It signs and verifies vertices, stores checkpoints and approved batches, and connects the machine to
-// the agreement, in which each DAG has one reserved key.
+// Hosts the DAG machine in a client. It signs and verifies vertices, and connects the machine to the agreement, in which each DAG has one
+// reserved key. It stores the newest checkpoint under `<number>/0`, and the batches that it has approved since then under `<number>/1/…`.
 
-import { VALUE_BYTES_MAX } from '../../protocol/agreement/limits.ts'
-import { concat, equalBytes } from '../../protocol/core/base/bytes.ts'
+import { signVertex } from '../../protocol/agreement/crypto/signatures.ts'
+import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import * as t from '../../protocol/core/base/codec.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { KIB, NO_BYTES } from '../../protocol/core/base/units.ts'
-import { type Batch, dataOf, FIRST_CHECKPOINT } from '../../protocol/dag/batch.ts'
+import { KIB } from '../../protocol/core/base/units.ts'
+import { type Batch, dataOf } from '../../protocol/dag/batch.ts'
 import * as wire from '../../protocol/dag/crypto/wire.ts'
-import { BATCH_BYTES_MAX, pendingBytesMax } from '../../protocol/dag/limits.ts'
+import { UNCHECKED_BYTES_MAX, VALUE_BYTES_MAX } from '../../protocol/dag/limits.ts'
 import { DagMachine, type Effect, type Input } from '../../protocol/dag/machine.ts'
-import type { AgreementAccess, Decision, OpenProposal } from '../agreement/index.ts'
+import type { AgreementAccess, Decision } from '../agreement/index.ts'
 import {
   type CallOptions,
   type Endpoint,
@@ -20,14 +19,24 @@ import {
   type Handle,
   MachineRunner,
   type Resource,
-  type Storage,
   storageBelow,
   within,
 } from '../core/index.ts'
 import type { DagEvents, DagOptions, FinalVertex, Vertex } from './api.ts'
 
-/** Maximum size of one member's messages that wait for verification: a burst of its own vertices, and one batch. Further ones are dropped. */
-const UNCHECKED_BYTES_MAX = 3 * BATCH_BYTES_MAX
+/** The message and the hint of each error that is specific to DAGs. */
+const ERRORS = {
+  'too-large': ['the value is larger than 15 KiB', 'Store it with `dht.put`, and append its CID.'],
+  'not-allowed': ['only members may append', 'Ask a member to call `updateMembers`.'],
+  'queue-full': ['this member has too many pending vertices', 'Wait until some of them are final.'],
+  rejected: ['the vertex is invalid', '`validate` did not return true for it.'],
+  declined: ['the vertex was declined', '`apply` returned false or threw, or the data grew too large.'],
+  timeout: ['the vertex is not final yet', 'Over two thirds of the members must have this DAG open.'],
+  'not-found': ['the vertex has expired, or its outcome was pruned', 'Look for its effect in `data`.'],
+  'checkpoint-mismatch': ['the members computed other data', 'All need the same deterministic `apply`.'],
+} as const
+const errorOf = (code: keyof typeof ERRORS) =>
+  new WaypostError(code, ERRORS[code][0], { hint: ERRORS[code][1] })
 
 export const keyOf = (name: string): string => `waypost/dag/${name}`
 
@@ -37,20 +46,16 @@ export function vertexOf({ id, author, parents, value, timeMs }: wire.Vertex): V
 
 export class OpenDag {
   readonly machine: DagMachine
-  data = new Map()
-  /** Set while our `apply` disagrees with the members. */
-  #mismatch: WaypostError | undefined
+  readonly runner: MachineRunner<Input, Effect>
+  data = new Map<string, unknown>()
   readonly #host: FeatureHost
   readonly #agreement: AgreementAccess
   readonly #resource: Resource<DagEvents>
   readonly #key: string
-  readonly #scope: Uint8Array
-  readonly #storage: Storage
-  readonly #runner: MachineRunner<Input, Effect>
+  readonly #scope: string
   readonly #validate: (vertex: wire.Vertex) => boolean
   readonly #caughtUp = Promise.withResolvers<OpenDag>()
-  readonly #decisions = new Map<number, Decision>()
-  readonly #approvals = new Map<string, (isApproved: true) => void>()
+  readonly #decisions = new Map<number | undefined, Decision>()
   readonly #appends = new Map<string, PromiseWithResolvers<FinalVertex>>()
   readonly #inboxes = new Map<string, { bytes: number; queue: Promise<unknown> }>()
   /** The members to whom a large answer is on its way. They get no other until it has arrived. */
@@ -58,22 +63,18 @@ export class OpenDag {
   #signing: Promise<unknown> = Promise.resolve()
   #saving: Promise<unknown> = Promise.resolve()
   #previous: string | undefined
-  #skippedTo = 0
 
   constructor(
-    host: FeatureHost,
     agreement: AgreementAccess,
-    name: string,
-    options: DagOptions,
+    host: FeatureHost,
     resource: Resource<DagEvents>,
+    { name, validate = () => true, apply, batchMs = 250 }: DagOptions & { name: string },
   ) {
     this.#host = host
     this.#agreement = agreement
     this.#resource = resource
     this.#key = keyOf(name)
     this.#scope = wire.scopeOf(agreement.id, name)
-    this.#storage = storageBelow(host.storage, `${toBase64url(this.#scope)}/`)
-    const { validate = () => true, apply, batchMs = 250 } = options
     // A hostile value can make the application's functions throw. All members then treat the vertex alike, and the error is only counted.
     const attempt = (check: () => boolean) => {
       try {
@@ -89,72 +90,61 @@ export class OpenDag {
       batchMs,
       random: Math.random,
       validate: this.#validate,
-      apply: (vertex, data) => attempt(() => apply?.(vertexOf(vertex), data as typeof this.data) !== false),
+      apply: (vertex, data) => attempt(() => apply?.(vertexOf(vertex), data) !== false),
       mayPropose: () => agreement.isVoting() && resource.error?.code !== 'too-few-peers',
     })
-    this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
+    this.runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
     resource.onEnd = () => {
-      this.#runner.stop()
+      this.runner.stop()
       return this.#saving
     }
   }
 
   /** Resolves once we have the newest checkpoint that the agreement knows. */
   async start(): Promise<OpenDag> {
-    const [, stored] = (await this.#storage.list('checkpoints/')).at(-1) ?? []
-    const checkpoint = stored === undefined ? FIRST_CHECKPOINT : t.decode(wire.CHECKPOINT, stored)
-    const batches: wire.Vertex[][] = []
-    for (const [, bytes] of await this.#storage.list(`batches/${checkpoint.number + 1}/`)) {
-      const message = await this.#check(bytes)
-      if (message?.kind === 'vertices') batches.push([...message.vertices])
+    for (const [, bytes] of await storageBelow(this.#host.storage, `${this.#scope}/`).list('')) {
+      const stored = await this.#check(bytes)
+      if (stored !== undefined) this.runner.dispatch({ kind: 'restore', stored })
     }
-    this.data = dataOf(checkpoint)
-    this.#runner.dispatch({ kind: 'restore', checkpoint, batches })
+    this.data = dataOf(this.machine.checkpoint)
     this.#agreement.claim(this.#key, this.#resource.closed, {
-      approve: (proposal) => this.#approve(proposal),
-      decided: (decision) => this.#decided(decision),
+      asked: (proposal) => this.runner.dispatch({ kind: 'asked', proposal }),
+      decided: (decision) => {
+        this.#decisions.set(wire.decodeValue(wire.SUMMARY, decision.value)?.number, decision)
+        this.runner.dispatch({ kind: 'decided', proposal: decision })
+      },
     })
-    if (!this.machine.isBehind) this.#caughtUp.resolve(this)
-    return this.#caughtUp.promise
+    return this.machine.isBehind ? this.#caughtUp.promise : this
   }
 
   /** Adopts the agreement's state. */
   showState({ state, error }: Pick<Handle, 'state' | 'error'>): void {
-    if (state !== 'closed') this.#resource.setState(state, error ?? this.#mismatch)
+    if (state !== 'closed') this.#resource.setState(state, error)
   }
 
-  membersChanged(): void {
-    this.#runner.dispatch({ kind: 'membersChanged' })
-  }
-
-  /** Each member's messages are verified in a queue of their own, so that a flood delays only its sender. */
+  /** A message begins with the scope. Each member's messages are verified in a queue of their own, so that a flood delays only its sender. */
   receive(from: Endpoint, bytes: Uint8Array): void {
-    if (!equalBytes(bytes.subarray(0, this.#scope.length), this.#scope)) return
+    if (!equalBytes(bytes.subarray(0, this.#scope.length), utf8(this.#scope))) return
     if (!this.#agreement.peers().some(({ id }) => id === from.id)) return this.#host.dropped('not-a-member')
     const inbox = this.#inboxes.get(from.id) ?? { bytes: 0, queue: Promise.resolve() }
     const cost = bytes.length + KIB
     if (inbox.bytes + cost > UNCHECKED_BYTES_MAX) return this.#host.dropped('rate-limited')
     this.#inboxes.set(from.id, inbox)
     inbox.bytes += cost
-    inbox.queue = inbox.queue
-      .then(async () => {
-        const message = await this.#check(bytes.subarray(this.#scope.length))
-        inbox.bytes -= cost
-        if (message === undefined) this.#host.dropped('malformed')
-        else this.#runner.dispatch({ kind: 'message', from, message })
-      })
-      .catch((error) => this.#resource.end(error))
+    const handle = async () => {
+      const message = await this.#check(bytes.subarray(this.#scope.length))
+      inbox.bytes -= cost
+      if (message === undefined) this.#host.dropped('malformed')
+      else this.runner.dispatch({ ...message, from })
+    }
+    inbox.queue = inbox.queue.then(handle).catch((error) => this.#resource.end(error))
   }
 
   async append(value: unknown, options: CallOptions): Promise<FinalVertex> {
     const cbor = encodeCbor([value], 'value')
-    if (cbor.length > VALUE_BYTES_MAX)
-      throw new WaypostError('too-large', `the value is larger than ${VALUE_BYTES_MAX} bytes`, {
-        hint: 'Store it with `dht.put`, and append its CID.',
-      })
-    const hint = 'It may still become final. Over two thirds of the members must have this DAG open.'
-    const late = () => new WaypostError('timeout', 'the vertex did not become final in time', { hint })
-    return within('appending', { ...options, closed: this.#resource.closed, late }, async (ended) => {
+    if (cbor.length > VALUE_BYTES_MAX) throw errorOf('too-large')
+    const limits = { ...options, closed: this.#resource.closed, late: () => errorOf('timeout') }
+    return within('appending', limits, (ended) => {
       const final = Promise.withResolvers<FinalVertex>()
       this.#signing = this.#signing.then(() => this.#add(cbor, final, ended)).catch(final.reject)
       return final.promise
@@ -178,34 +168,21 @@ export class OpenDag {
   }
 
   async #add(value: Uint8Array, final: PromiseWithResolvers<FinalVertex>, ended: AbortSignal): Promise<void> {
-    const { self } = this.#host
+    const { self, suite } = this.#host
     const { pool, checkpoint } = this.machine
-    const draft = {
-      seen: checkpoint.number,
-      timeMs: Date.now(),
-      parents: pool.parentsAfter(this.#previous),
-      value,
-    }
-    const vertex = await wire.signVertex(this.#scope, self, draft)
+    const content = t.encode(wire.CONTENT, { parents: pool.parentsAfter(this.#previous), value })
+    const draft = { agreement: this.#scope, timeMs: Date.now(), seen: checkpoint.number, key: 'dag' }
+    const signed = await signVertex(suite.hash, self.key, { ...draft, value: content })
+    const vertex = wire.fromSigned(signed) as wire.Vertex
     const members = this.#agreement.members()
     ended.throwIfAborted()
-    this.#agreement.requireSend()
-    if (!members.includes(self.id))
-      throw new WaypostError('not-allowed', 'only members may append', {
-        hint: 'Ask a member to call `updateMembers`.',
-      })
-    if (!this.#validate(vertex))
-      throw new WaypostError('rejected', 'the vertex is invalid', {
-        hint: '`validate` did not return true for it.',
-      })
-    if (pool.bytesOf(self.id) + vertex.bytes.length > pendingBytesMax(members.length))
-      throw new WaypostError('queue-full', 'this member has too many pending vertices', {
-        hint: 'Wait until some of them are final.',
-      })
+    this.#agreement.requireSend?.()
+    if (!members.includes(self.id)) throw errorOf('not-allowed')
+    if (!this.#validate(vertex)) throw errorOf('rejected')
+    if (!pool.hasRoomFor(vertex, members.length)) throw errorOf('queue-full')
     this.#previous = vertex.id
     this.#appends.set(vertex.id, final)
-    ended.addEventListener('abort', () => this.#appends.delete(vertex.id))
-    this.#runner.dispatch({ kind: 'append', vertex })
+    this.runner.dispatch({ kind: 'append', vertex })
   }
 
   async #check(bytes: Uint8Array): Promise<wire.Message | undefined> {
@@ -213,140 +190,81 @@ export class OpenDag {
     if (message?.kind !== 'vertices') return message
     const vertices: wire.Vertex[] = []
     for (const each of message.vertices) {
-      if (each.length < KIB) return undefined // Too short to hold a signature.
-      const id = wire.idOf(each)
-      if (this.machine.pool.isSettled(id)) continue
-      const vertex =
-        this.machine.pool.get(id) ?? (await wire.checkVertex(this.#host.suite, this.#scope, each))
+      const vertex = await wire.checkVertex(this.#host.suite, this.#scope, each, this.machine.pool.pending)
       if (vertex === undefined || this.#resource.closed.aborted) return undefined
       vertices.push(vertex)
     }
     return { kind: 'vertices', vertices }
   }
 
-  #approve({ id, proposer, value, signal }: OpenProposal): Promise<true> {
-    return new Promise((resolve) => {
-      this.#approvals.set(id, resolve)
-      signal.addEventListener('abort', () => {
-        this.#approvals.delete(id)
-        this.#runner.dispatch({ kind: 'unasked', id })
-      })
-      this.#runner.dispatch({ kind: 'asked', id, proposer, summary: summaryOf(value) })
-    })
-  }
-
-  #decided(decision: Decision): void {
-    const summary = summaryOf(decision.value)
-    const { number = 0 } = t.tryDecode(wire.SUMMARY, summary) ?? {}
-    if (!this.#decisions.has(number)) this.#decisions.set(number, decision)
-    this.#runner.dispatch({ kind: 'decided', summary })
-  }
-
   #perform(effect: Effect): void {
     switch (effect.kind) {
       case 'send':
-        return this.#send(effect.to as Endpoint[], effect.message)
+        return this.#send(effect.to as Endpoint, effect.message)
       case 'ready':
         return void this.#resource.emit('vertex', vertexOf(effect.vertex))
       case 'dropped':
         return this.#host.dropped(effect.reason)
       case 'checkpoint':
         return this.#advanced(effect.checkpoint, effect.batch)
-      case 'propose': {
-        const { checkpoint } = this.machine
+      case 'mismatch':
+        return void this.#resource.end(errorOf('checkpoint-mismatch'))
+      case 'propose':
         return void this.#agreement
           .propose(this.#key, effect.summary, this.#resource.closed)
           .catch((error) => {
-            if (error.code === 'declined' || checkpoint !== this.machine.checkpoint) return // Another proposal has won.
+            if (error.code === 'declined' || this.#resource.closed.aborted) return // Another proposal has won, or we have closed.
             this.#host.reportFailure('proposing tips')(error)
-            this.#runner.dispatch({ kind: 'proposalFailed' })
+            this.runner.dispatch({ kind: 'proposalFailed' })
           })
-      }
       case 'approve': {
         const { number, digest, vertices } = effect.batch
-        const bytes = () => wire.encodeMessage({ kind: 'vertices', vertices })
-        const saved = this.#save(() =>
-          this.#storage.commit(new Map([[`batches/${number}/${digest}`, bytes()]])),
-        )
-        return void saved.then(() => !this.#resource.closed.aborted && this.#approvals.get(effect.id)?.(true))
+        const saved = this.#save(`${number - 1}/1/${digest}`, { kind: 'vertices', vertices })
+        void saved.then(() => this.#resource.closed.aborted || this.#agreement.approve(effect.id))
       }
-      case 'mismatch':
-        this.#mismatch = new WaypostError(
-          'checkpoint-mismatch',
-          'this device computes other data than the members',
-          {
-            hint: 'All members need the same deterministic `apply`. This device adopts their data, but cannot vote for it.',
-          },
-        )
-        return this.#resource.setState(this.#resource.state, this.#mismatch)
     }
   }
 
-  #send(to: readonly Endpoint[], message: wire.Message): void {
-    const bytes = concat([this.#scope, wire.encodeMessage(message)])
+  #send(to: Endpoint, message: wire.Message): void {
+    const bytes = concat([utf8(this.#scope), wire.encodeMessage(message)])
     const isLarge = message.kind !== 'sync' && bytes.length > 64 * KIB
-    for (const peer of to) {
-      if (isLarge && this.#downloading.has(peer.id)) continue
-      if (isLarge) this.#downloading.add(peer.id)
-      // A failed send is harmless, because members request whatever they lack.
-      const done = () => isLarge && this.#downloading.delete(peer.id)
-      this.#host.send(peer, bytes, { mayHandshake: true }).then(done, done)
-    }
+    if (isLarge && this.#downloading.has(to.id)) return
+    if (isLarge) this.#downloading.add(to.id)
+    // A failed send is harmless, because members request whatever they lack.
+    const done = () => isLarge && this.#downloading.delete(to.id)
+    this.#host.send(to, bytes, { mayHandshake: true }).then(done, done)
   }
 
   #advanced(checkpoint: wire.Checkpoint, batch: Batch | undefined): void {
     const { number } = checkpoint
-    void this.#save(async () => {
-      // Another tab may be further ahead, so only older entries are deleted.
-      const entries = [
-        ...(await this.#storage.list('checkpoints/')),
-        ...(await this.#storage.list('batches/')),
-      ]
-      const old = entries.flatMap(([key]) =>
-        Number(key.split('/')[1]) <= number ? [[key, undefined] as const] : [],
-      )
-      await this.#storage.commit(
-        new Map([...old, [`checkpoints/${number}`, t.encode(wire.CHECKPOINT, checkpoint)]]),
-      )
-    })
+    void this.#save(`${number}/0`, { kind: 'checkpoint', checkpoint })
     this.data = dataOf(checkpoint)
-    if (batch !== undefined && this.#resource.error === this.#mismatch)
-      this.#resource.setState(this.#resource.state)
-    if (batch === undefined) this.#skippedTo = number
-    else this.#mismatch = undefined
     for (const vertex of batch === undefined ? [] : this.finalOf(batch)) {
       const append = this.#appends.get(vertex.id)
       if (vertex.isAccepted) append?.resolve(vertex)
-      else append?.reject(lostError('declined'))
+      else append?.reject(errorOf('declined'))
       this.#appends.delete(vertex.id)
       this.#resource.emit('final', vertex)
     }
-    // The machine may be several checkpoints ahead of its effects, so the remaining calls are judged only at the last one.
-    for (const [id, append] of checkpoint === this.machine.checkpoint ? this.#appends : [])
-      if (this.machine.pool.isSettled(id))
-        append.reject(lostError(wire.seenOf(id) < this.#skippedTo ? 'not-found' : 'rejected'))
     this.#resource.emit('checkpoint', { number, size: batch?.vertices.length ?? 0, isSkipped: !batch })
-    if (number >= this.machine.newest) this.#caughtUp.resolve(this)
+    // The machine may be several checkpoints ahead of its effects, so the remaining calls are judged only at the last one.
+    if (checkpoint !== this.machine.checkpoint) return
+    for (const [id, append] of this.#appends)
+      if (this.machine.pool.isSettled(id) && this.#appends.delete(id)) append.reject(errorOf('not-found'))
+    if (!this.machine.isBehind) this.#caughtUp.resolve(this)
   }
 
-  #save(task: () => Promise<void>): Promise<unknown> {
+  /** A checkpoint replaces the entries before it. Later ones stay, because another tab may be further ahead. */
+  #save(key: string, message: wire.Message): Promise<unknown> {
+    const storage = storageBelow(this.#host.storage, `${this.#scope}/`)
+    const save = async () => {
+      const old = message.kind === 'checkpoint' ? await storage.list('', { before: key }) : []
+      const deletions = old.map(([each]) => [each, undefined] as const)
+      await storage.commit(new Map([...deletions, [key, wire.encodeMessage(message)]]))
+    }
     const failed = (cause: unknown) =>
       void this.#resource.end(new WaypostError('storage-failed', 'the DAG could not be stored', { cause }))
-    this.#saving = this.#saving.then(this.#host.isPersistent ? task : undefined).catch(failed)
+    if (this.#host.isPersistent) this.#saving = this.#saving.then(save).catch(failed)
     return this.#saving
   }
-}
-
-export const summaryOf = (value: unknown): Uint8Array => (value instanceof Uint8Array ? value : NO_BYTES)
-
-function lostError(code: 'declined' | 'rejected' | 'not-found'): WaypostError {
-  const [message, hint] = {
-    declined: [
-      'the vertex was declined',
-      '`apply` returned false or threw, or the data would have exceeded 4 MiB.',
-    ],
-    rejected: ['the vertex expired before it became final', 'Append it again.'],
-    'not-found': ['the outcome of the vertex has been pruned', 'Read `data` to see whether it took effect.'],
-  }[code] as [string, string]
-  return new WaypostError(code, message, { hint })
 }

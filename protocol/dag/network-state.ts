@@ -22,24 +22,17 @@ export interface NetworkNode {
 
 type Report = { readonly author: string; readonly value: TopologyChange }
 
+const isTextList = (list: unknown) => Array.isArray(list) && list.every((each) => typeof each === 'string')
+
 /** Only a node itself may report that it has joined or has left gracefully. Any member may report that a node has vanished. */
 export function isValidChange({ author, value }: Report): boolean {
   if (!isPeerId(value?.peer) || encodeCbor([value], 'change').length > CHANGE_BYTES_MAX) return false
   const isOwn = value.peer === author
-  if (value.type === 'node-joined')
-    return (
-      isOwn &&
-      Array.isArray(value.capabilities) &&
-      value.capabilities.every((each) => typeof each === 'string')
-    )
+  if (value.type === 'node-joined') return isOwn && isTextList(value.capabilities)
   if (value.type === 'node-left') return value.isGraceful === isOwn
   if (value.type === 'link-failed') return !isOwn
-  return (
-    value.type === 'link-established' &&
-    !isOwn &&
-    Number.isFinite(value.roundTripMs) &&
-    value.roundTripMs >= 0
-  )
+  if (value.type !== 'link-established') return false
+  return !isOwn && Number.isFinite(value.roundTripMs) && value.roundTripMs >= 0
 }
 
 /** Returns false if the change does not fit the state, for example because another member has reported the same departure first. */

@@ -7,11 +7,14 @@ import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { agreementAccessOf } from '../../client/agreement/access.ts'
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
 import { hostOf } from '../../client/core/index.ts'
-import { type Dag, type DagOptions, openDag, openNetworkState, verifyVertex } from '../../client/dag/index.ts'
+import type { Dag, DagOptions } from '../../client/dag/api.ts'
+import { openDag, openNetworkState, verifyVertex } from '../../client/dag/index.ts'
 import type { Waypost } from '../../client/index.ts'
-import { concat } from '../../protocol/core/base/bytes.ts'
+import { signVertex } from '../../protocol/agreement/crypto/signatures.ts'
+import { concat, utf8 } from '../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { encodeMessage, scopeOf, signVertex } from '../../protocol/dag/crypto/wire.ts'
+import { encode } from '../../protocol/core/base/codec.ts'
+import { CONTENT, MESSAGE, scopeOf } from '../../protocol/dag/crypto/wire.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { CLOSED } from '../support/tokens.ts'
@@ -66,7 +69,7 @@ it('settles a conflict in the same way for all members, with proofs that verify 
   const proof = history[1]?.proof as Uint8Array
   expect(await codeOf(verifyVertex(proof, id, 'other'))).toBe('unverified')
   // These positions cover the vertex, its first outcome flag, and the decision.
-  const flagAt = 4 + Buffer.from(proof).readUInt32BE(0) + 4 + 36
+  const flagAt = 4 + Buffer.from(proof).readUInt32BE(0) + 4 + 1 + 45
   for (const at of [0, 5, 16, 3_000, flagAt, flagAt + 200, proof.length - 1])
     expect(await codeOf(verifyVertex(proof.with(at, (proof[at] as number) ^ 1), id, 'seats'))).toBe(
       'unverified',
@@ -113,9 +116,9 @@ it('keeps up with a burst of 1,000 vertices from four members, with default sett
 it('bounds the pending vertices of a member', slow, async () => {
   const { agreements } = await agree(1)
   const dag = await openDag(agreements[0], 'log', { batchMs: 3_600_000 })
-  const append = () => dag.append(new Uint8Array(16_000), { timeoutMs: 110_000 })
-  expect(await codeOf(Promise.all(Array.from({ length: 400 }, append)))).toBe('queue-full')
-  expect(dag.pending).toBe(393)
+  const append = () => dag.append(new Uint8Array(15_000), { timeoutMs: 110_000 })
+  expect(await codeOf(Promise.all(Array.from({ length: 420 }, append)))).toBe('queue-full')
+  expect(dag.pending).toBe(411)
 })
 
 it('restores its data after a restart, and lets a late member skip the pruned history', slow, async () => {
@@ -146,16 +149,19 @@ it('restores its data after a restart, and lets a late member skip the pruned hi
   expect(await codeOf(other.append('1A'))).toBe('declined')
 })
 
-it('ignores the forged and invalid vertices of a member, and its proposal of junk', slow, async () => {
+it('ignores the forged and invalid vertices of a member, and its proposals of junk', slow, async () => {
   const { clients, agreements } = await agree(4)
   const dags = await openAll(agreements.slice(0, 3))
   const host = hostOf(clients[3], 'dag')
   const scope = scopeOf(agreements[3].id, 'seats')
-  const sign = (value: string, signed = scope) =>
-    signVertex(signed, host.self, { seen: 0, timeMs: 0, parents: [], value: encodeCbor([value], 'value') })
+  const sign = (seat: string, agreement = scope) => {
+    const value = encode(CONTENT, { parents: [], value: encodeCbor([seat], 'value') })
+    return signVertex(host.suite.hash, host.self.key, { agreement, seen: 0, timeMs: 0, key: 'dag', value })
+  }
   const vertices = [
     await sign('the cockpit'),
     await sign('1A', scopeOf(agreements[3].id, 'other')),
+    await sign('4A').then((vertex) => ({ bytes: vertex.bytes.with(40, 1) })),
     await sign('2A'),
   ]
   const access = agreementAccessOf(agreements[3], 'test')
@@ -166,10 +172,21 @@ it('ignores the forged and invalid vertices of a member, and its proposal of jun
       () => {},
     )
   for (const vertex of vertices)
-    await host.send(clients[0].id, concat([scope, encodeMessage({ kind: 'vertices', vertices: [vertex] })]))
+    await host.send(
+      clients[0].id,
+      concat([utf8(scope), encode(MESSAGE, { kind: 'vertices', vertices: [vertex.bytes] })]),
+    )
   await dags[1].append('3A')
   for (const dag of dags) await expect.poll(() => [...dag.data.keys()].sort()).toEqual(['2A', '3A'])
   expect(isDecided).toBe(false)
+})
+
+it('closes the DAG of a member whose `apply` computes other data', slow, async () => {
+  const { agreements } = await agree(4)
+  const [honest] = await openAll(agreements.slice(0, 3))
+  const odd = await openDag(agreements[3], 'seats', { apply: () => false })
+  await honest.append('1A')
+  await expect.poll(() => [odd.state, odd.error?.code]).toEqual(['closed', 'checkpoint-mismatch'])
 })
 
 it('lets both devices of a user append on a closed edge', slow, async () => {

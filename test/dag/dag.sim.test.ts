@@ -1,7 +1,7 @@
 // Attacks the DAG machine in simulation. world.ts says what is real and what is idealised.
 
 import { expect, it } from 'vitest'
-import { bytesOf } from '../../protocol/dag/batch.ts'
+import { bytesOf, FIRST_CHECKPOINT } from '../../protocol/dag/batch.ts'
 import type { Vertex } from '../../protocol/dag/crypto/wire.ts'
 import { LIFETIME_CHECKPOINTS, pendingBytesMax } from '../../protocol/dag/limits.ts'
 import type { Peer } from '../../protocol/dag/machine.ts'
@@ -19,16 +19,17 @@ function four(seed: number | string = 1) {
 /** Checks that all devices have the same checkpoint, and that the vertices are final once, in the same order, and after their parents. */
 function expectFinal(world: World, vertices: readonly Vertex[]): void {
   const [first] = world.devices as [Device]
-  const positions = new Map(first.final.map((id, at) => [id, at]))
-  expect(positions.size).toBe(first.final.length)
-  expect(vertices.filter(({ id }) => !positions.has(id))).toEqual([])
+  const { order } = world
+  const positions = new Map(order.map((id, at) => [id, at]))
+  expect(positions.size).toBe(order.length)
+  expect(vertices.map(({ id }) => id).filter((id) => !positions.has(id))).toEqual([])
   for (const { id, parents } of vertices)
     for (const parent of parents)
       expect(positions.get(parent) ?? -1).toBeLessThan(positions.get(id) as number)
   for (const device of world.devices) {
     const seen = new Set(device.final)
     expect(device.machine.checkpoint).toEqual(first.machine.checkpoint)
-    expect(device.final).toEqual(first.final.filter((id) => device.skips.length === 0 || seen.has(id)))
+    expect(device.final).toEqual(order.filter((id) => device.skips.length === 0 || seen.has(id)))
   }
 }
 
@@ -106,32 +107,69 @@ it('never votes for a false outcome, an empty batch, or a vertex that is already
   expect([ada.final, ada.data.get(contentOf(old))]).toEqual([[old.id, vertex.id], old.id])
 })
 
-it('bounds a flood, and makes progress although each member holds a different part of it', {
-  tags: ['slow'],
-}, () => {
-  const { world, evil, give } = four()
-  for (const device of world.devices)
-    give(device, ...Array.from({ length: 2_000 }, () => world.vertex(evil.id, 'spam')))
-  world.run(100)
-  for (const { machine, drops } of world.devices) {
-    const held = [...machine.pool.ready.values()].map(({ vertex }) => vertex)
-    expect(bytesOf(held)).toBeLessThanOrEqual(pendingBytesMax(4))
-    expect(drops).toContain('over-window')
-  }
-  const vertices = world.devices.map((device) => world.append(device))
-  world.run(60_000)
-  expectFinal(world, vertices)
+it('computes only one of the false proposals of a member for each decision', () => {
+  const { world, ada, evil, give } = four()
+  const vertex = world.vertex(evil.id, 'note')
+  let calls = 0
+  ada.apply = () => ++calls > 0
+  give(ada, vertex)
+  for (let lie = 0; lie < 50; lie++)
+    world.propose(
+      evil.id,
+      world.summaryOf([vertex], (_, data) => Boolean(data.set('lie', lie))),
+    )
+  world.run(200)
+  expect([calls, world.approved]).toEqual([1, []])
 })
+
+it('proposes again when a new member cannot vote for the open proposals', () => {
+  const { world, ada, evil, give } = four()
+  world.hostile.length = 0
+  const [absent] = world.devices.splice(2) as [Device]
+  for (const device of world.devices) give(device, world.vertex(evil.id, 'note'))
+  const vertex = world.append(ada)
+  world.run(10_000)
+  expect([world.approved.length > 0, world.decisions]).toEqual([true, []])
+  world.members = ['member0', 'member1', absent.id]
+  for (const device of world.devices) world.dispatch(device, { kind: 'membersChanged' })
+  world.addDevice(absent.id, true)
+  world.run(10_000)
+  expectFinal(world, [vertex])
+})
+
+it.each(['unrelated vertices', 'a chain'])(
+  'bounds a flood of %s, and makes progress although each member holds a different one',
+  { tags: ['slow'] },
+  (shape) => {
+    const { world, evil, give } = four()
+    for (const device of world.devices) {
+      const flood: Vertex[] = []
+      for (let at = 0; at < 2_000; at++)
+        flood.push(
+          world.vertex(evil.id, 'spam', shape === 'a chain' ? flood.slice(-1).map(({ id }) => id) : []),
+        )
+      give(device, ...flood)
+    }
+    world.run(100)
+    for (const { machine, drops } of world.devices) {
+      expect(bytesOf([...machine.pool.pending.values()])).toBeLessThanOrEqual(pendingBytesMax(4))
+      expect(drops).toContain('over-window')
+    }
+    const vertices = world.devices.map((device) => world.append(device))
+    world.run(40_000)
+    expectFinal(world, vertices)
+  },
+)
 
 it('bounds vertices whose parents never arrive, and requests that are repeated', () => {
   const { world, ada, evil, give } = four()
   const missing = world.vertex(evil.id, 'withheld')
   give(ada, ...Array.from({ length: 2_000 }, () => world.vertex(evil.id, 'orphan', [missing.id])))
   for (let count = 0; count < 100; count++)
-    world.send(evil, ada, { kind: 'sync', number: 0, reason: 'gossip', batch: '', have: [] })
+    world.send(evil, ada, { kind: 'sync', reason: 'gossip', digest: '', have: [] })
   world.run(200)
-  expect(bytesOf([...ada.machine.pool.waiting.values()])).toBeLessThanOrEqual(pendingBytesMax(4))
-  expect(ada.drops.filter((reason) => reason === 'rate-limited').length).toBe(99)
+  expect(bytesOf([...ada.machine.pool.pending.values()])).toBeLessThanOrEqual(pendingBytesMax(4))
+  expect(ada.drops.filter((reason) => reason === 'rate-limited').length).toBe(100 - LIFETIME_CHECKPOINTS)
 })
 
 it('finalises a vertex that a quicker hostile proposer keeps omitting', () => {
@@ -143,9 +181,9 @@ it('finalises a vertex that a quicker hostile proposer keeps omitting', () => {
       const own = world.vertex(evil.id, 'note')
       for (const device of world.devices)
         world.dispatch(device, {
-          kind: 'message',
+          kind: 'vertices',
           from: evil,
-          message: { kind: 'vertices', vertices: [own] },
+          vertices: [own],
         })
       world.propose(evil.id, world.summaryOf([own]))
     }
@@ -168,7 +206,7 @@ it('replays batches for a member that was briefly away, and sends a checkpoint o
   world.restart(cat)
   world.send(evil, cat, {
     kind: 'checkpoint',
-    checkpoint: Uint8Array.of(0, 0, 0, 37, 0, 0, 0, 0, 0, 0, 0, 0),
+    checkpoint: { ...ada.machine.checkpoint, data: FIRST_CHECKPOINT.data },
   })
   world.run(20_000)
   expect([cat.skips, cat.data.size]).toEqual([[37], 37])
@@ -206,12 +244,12 @@ it('drops the pending vertices of a removed member, so that a new member can vot
   for (const { final } of world.devices) expect(final).toEqual([vertex.id])
 })
 
-it('reports a device whose `apply` differs, and gives it the data of the members', () => {
+it('stops a device whose `apply` differs from that of the members', () => {
   const { world, ada, cat } = four()
   cat.apply = () => false
   const vertex = world.append(ada, 'seat 1')
   world.run(30_000)
-  expect([cat.mismatches, cat.skips, cat.data.get('seat 1')]).toEqual([1, [1], vertex.id])
+  expect([cat.mismatches, cat.final, ada.final]).toEqual([1, [], [vertex.id]])
 })
 
 it('declines a batch that would make the data too large, and goes on', () => {

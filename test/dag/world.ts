@@ -3,10 +3,10 @@
 // Signatures are not simulated, and the agreement is idealised, because it has a simulation of its own: it decides the first proposal that
 // over two thirds of the members approve. Hostile members approve everything and answer no request. Their attacks are in the tests.
 
-import { Writer } from '../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { type Apply, type Batch, batchOf, dataOf, FIRST_CHECKPOINT } from '../../protocol/dag/batch.ts'
-import { idOf, type Message, type Vertex } from '../../protocol/dag/crypto/wire.ts'
+import { type Apply, type Batch, dataOf, outcomeOf } from '../../protocol/dag/batch.ts'
+import { digestOf, type Message, type Vertex } from '../../protocol/dag/crypto/wire.ts'
 import { DagMachine, type Effect, type Input, type Peer } from '../../protocol/dag/machine.ts'
 import { Random } from '../sim/random.ts'
 
@@ -34,7 +34,7 @@ export class Device implements Peer {
   readonly drops: string[] = []
   mismatches = 0
   previous: string | undefined
-  disk = { checkpoint: FIRST_CHECKPOINT, batches: [] as Vertex[][] }
+  disk: Message[] = []
 
   constructor(id: string, connectionId: string, votes: boolean) {
     this.id = id
@@ -49,7 +49,8 @@ export class Device implements Peer {
 
 interface Proposal {
   readonly proposer: string
-  readonly summary: Uint8Array
+  readonly id: string
+  readonly value: Uint8Array
   readonly approvals: Set<string>
 }
 
@@ -60,7 +61,7 @@ export class World {
   readonly devices: Device[] = []
   readonly hostile: Peer[]
   members: string[]
-  readonly decisions: Uint8Array[] = []
+  readonly decisions: Proposal[] = []
   /** Every batch that an honest member has approved. */
   readonly approved: Batch[] = []
   readonly #open = new Map<string, Proposal>()
@@ -100,11 +101,18 @@ export class World {
           ({ id }) => this.members.includes(id),
         ),
       mayPropose: () => device.votes,
+      isOpen: (id) => this.#open.has(id),
     })
-    this.dispatch(device, { kind: 'restore', ...device.disk })
-    for (const summary of this.decisions) this.dispatch(device, { kind: 'decided', summary })
-    for (const [id, proposal] of device.votes ? this.#open : [])
-      this.dispatch(device, { kind: 'asked', id, ...proposal })
+    for (const stored of device.disk) this.dispatch(device, { kind: 'restore', stored })
+    for (const proposal of this.decisions) this.dispatch(device, { kind: 'decided', proposal })
+    for (const proposal of device.votes ? this.#open.values() : [])
+      this.dispatch(device, { kind: 'asked', proposal })
+  }
+
+  /** The ids of all decided vertices, in their final order. */
+  get order(): string[] {
+    const batches = new Map(this.approved.map((batch) => [batch.digest, batch.vertices]))
+    return this.decisions.flatMap(({ value }) => batches.get(digestOf(value)) ?? []).map(({ id }) => id)
   }
 
   vertex(
@@ -113,12 +121,7 @@ export class World {
     parents: readonly string[] = [],
     seen = this.decisions.length,
   ): Vertex {
-    const id = idOf(
-      new Writer()
-        .u32(seen)
-        .u32(this.#count++)
-        .done(),
-    )
+    const id = `${seen}.${digestOf(utf8(`${this.#count++}`))}`
     return { id, author, seen, parents, timeMs: 0, value: encodeCbor([content], 'value'), bytes: BYTES }
   }
 
@@ -132,21 +135,21 @@ export class World {
 
   send(from: Peer, to: Peer, message: Message): void {
     if (!(to instanceof Device) || this.random.chance(this.loss)) return
-    this.#after(10 + this.random.below(80), () => this.dispatch(to, { kind: 'message', from, message }))
+    this.#after(10 + this.random.below(80), () => this.dispatch(to, { ...message, from }))
   }
 
   /** Returns the summary of a batch that follows the first device's checkpoint. */
   summaryOf(vertices: readonly Vertex[], rule = apply): Uint8Array {
-    return batchOf((this.devices[0] as Device).machine.checkpoint, vertices, rule)[0].summary
+    return outcomeOf((this.devices[0] as Device).machine.checkpoint, vertices, rule).batch.summary
   }
 
   propose(proposer: string, summary: Uint8Array): void {
     const id = `proposal${this.#count++}`
-    this.#open.set(id, { proposer, summary, approvals: new Set(this.hostile.map((each) => each.id)) })
+    const proposal = { id, proposer, value: summary, approvals: new Set(this.hostile.map((each) => each.id)) }
+    this.#open.set(id, proposal)
     this.#after(20, () => {
       for (const device of this.devices)
-        if (device.votes && this.#open.has(id))
-          this.dispatch(device, { kind: 'asked', id, proposer, summary })
+        if (device.votes && this.#open.has(id)) this.dispatch(device, { kind: 'asked', proposal })
     })
   }
 
@@ -170,18 +173,20 @@ export class World {
   }
 
   #perform(device: Device, effect: Effect): void {
-    if (effect.kind === 'send') for (const to of effect.to) this.send(device, to, effect.message)
+    if (effect.kind === 'send') this.send(device, effect.to, effect.message)
     else if (effect.kind === 'dropped') device.drops.push(effect.reason)
-    else if (effect.kind === 'mismatch') device.mismatches++
-    else if (effect.kind === 'propose') {
+    else if (effect.kind === 'mismatch') {
+      device.mismatches++
+      device.isOnline = false
+    } else if (effect.kind === 'propose') {
       // The agreement closes a proposal that was made without knowing the newest decision.
       if (device.machine.checkpoint.number === this.decisions.length) this.propose(device.id, effect.summary)
     } else if (effect.kind === 'approve') {
-      device.disk.batches.push([...effect.batch.vertices])
+      device.disk.push({ kind: 'vertices', vertices: effect.batch.vertices })
       this.approved.push(effect.batch)
       this.#after(100, () => this.#approve(device.id, effect.id))
     } else if (effect.kind === 'checkpoint') {
-      device.disk = { checkpoint: effect.checkpoint, batches: [] }
+      device.disk = [{ kind: 'checkpoint', checkpoint: effect.checkpoint }]
       if (effect.batch === undefined) device.skips.push(effect.checkpoint.number)
       else device.final.push(...effect.batch.vertices.map(({ id }) => id))
     }
@@ -190,13 +195,9 @@ export class World {
   #approve(member: string, id: string): void {
     const proposal = this.#open.get(id)
     if (proposal === undefined || 3 * proposal.approvals.add(member).size <= 2 * this.members.length) return
-    const closed = [...this.#open.keys()]
     this.#open.clear()
-    this.decisions.push(proposal.summary)
+    this.decisions.push(proposal)
     for (const device of this.devices)
-      this.#after(20, () => {
-        for (const each of closed) this.dispatch(device, { kind: 'unasked', id: each })
-        this.dispatch(device, { kind: 'decided', summary: proposal.summary })
-      })
+      this.#after(20, () => this.dispatch(device, { kind: 'decided', proposal }))
   }
 }

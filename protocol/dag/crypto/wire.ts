@@ -1,43 +1,30 @@
-// The formats, hashes and signatures of a DAG. ../README.md describes the layouts.
+// The formats and hashes of a DAG. ../README.md describes the layouts.
+//
+// A vertex is signed and encoded like a proposal of the agreement. It names the DAG's scope in place of the agreement's id, so it cannot be
+// replayed as a proposal, or in another DAG.
 
 import { sha256 } from '@noble/hashes/sha2.js'
-import { VALUE_BYTES_MAX } from '../../agreement/limits.ts'
-import { concat, Reader, utf8 } from '../../core/base/bytes.ts'
-import { decodeCbor } from '../../core/base/cbor.ts'
+import { type Crypto, isSignedFor } from '../../agreement/crypto/signatures.ts'
+import { copyOfValue, decodeVertex } from '../../agreement/crypto/wire.ts'
+import type { Vertex as Signed } from '../../agreement/types.ts'
+import { utf8 } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
-import { fromBase64url, toBase64url } from '../../core/base/encoding.ts'
-import { SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
-import { peerIdOf } from '../../core/identity/keys.ts'
-import { peerIdText } from '../../core/identity/peer-id.ts'
-import { PARENTS_MAX, TIPS_MAX } from '../limits.ts'
+import { toBase64url } from '../../core/base/encoding.ts'
+import { SIZES } from '../../core/crypto/suite.ts'
+import { BATCH_BYTES_MAX, PARENTS_MAX, TIPS_MAX } from '../limits.ts'
 
-const SIGNED_BYTES = SIZES.signaturePublicKey + SIZES.signature
-const CONTEXT = utf8('waypost/1 dag')
-
-/** An id is the vertex's `seen` followed by its hash, so a reference alone tells whether the vertex has expired. */
-const ID = t.base64url(4 + SIZES.hash)
+const TEXT = t.sized(t.text, t.u8)
+const ID = t.checked(TEXT, (id) => /^\d{1,10}\.[\w-]{43}$/.test(id))
 const HASH = t.base64url(SIZES.hash)
 const BYTES = t.sized(t.rest, t.u32)
 
-export const digestOf = (bytes: Uint8Array): string => toBase64url(sha256(bytes))
-export const seenOf = (id: string): number => new Reader(fromBase64url(id.slice(0, 8)) as Uint8Array).u32()
+/** What an author signs. `value` is CBOR. */
+export const CONTENT = t.record({ parents: t.list(ID, { count: t.u8, max: PARENTS_MAX }), value: t.rest })
 
-const DRAFT = t.record({
-  /** The number of the newest checkpoint that the author had. */
-  seen: t.u32,
-  timeMs: t.u48,
-  parents: t.list(ID, { count: t.u8, max: PARENTS_MAX }),
-  value: t.checked(
-    t.sized(t.rest, t.atMost(t.u16, VALUE_BYTES_MAX)),
-    (cbor) => decodeCbor(cbor).length === 1,
-  ),
-})
-export type Draft = t.Infer<typeof DRAFT>
-
-export interface Vertex extends Draft {
+export interface Vertex extends t.Infer<typeof CONTENT>, Pick<Signed, 'seen' | 'timeMs' | 'bytes'> {
+  /** `seen`, which is the number of the author's newest checkpoint, a dot, and the hash of `bytes`. */
   readonly id: string
   readonly author: string
-  readonly bytes: Uint8Array
 }
 
 /** All that a member needs in order to continue after a decision. `recent` lists the final vertices that have not expired yet. */
@@ -46,25 +33,16 @@ export type Checkpoint = t.Infer<typeof CHECKPOINT>
 
 /** The vertices of one decision, in their final order. */
 export const ORDER = t.list(t.record({ id: ID, isAccepted: t.flag }))
+const TIPS = t.list(ID, { max: TIPS_MAX })
 /** The value on which the agreement decides. It holds the tips, and the hashes of the order and the checkpoint that follow from them. */
-export const SUMMARY = t.record({
-  number: t.u32,
-  order: HASH,
-  checkpoint: HASH,
-  tips: t.list(ID, { max: TIPS_MAX }),
-})
+export const SUMMARY = t.record({ number: t.u32, order: HASH, checkpoint: HASH, tips: TIPS })
 export const PROOF = t.record({ vertex: BYTES, order: BYTES, decision: t.rest })
 
 export const MESSAGE = t.union({
-  vertices: { vertices: t.list(BYTES) },
-  checkpoint: { checkpoint: t.rest },
+  vertices: { vertices: t.list(BYTES, { max: BATCH_BYTES_MAX / SIZES.signaturePublicKey }) },
+  checkpoint: { checkpoint: CHECKPOINT },
   /** Requests the vertices that are not in `have`: those of the batch with this digest, or else pending ones. */
-  sync: {
-    number: t.u32,
-    reason: t.oneOf('gossip', 'reply', 'vote', 'behind'),
-    batch: t.sized(t.text, t.u8),
-    have: t.list(ID),
-  },
+  sync: { reason: t.oneOf('fetch', 'gossip', 'behind'), digest: TEXT, have: t.list(ID) },
 })
 /** A message whose vertices have been verified. */
 export type Message =
@@ -76,35 +54,27 @@ export function encodeMessage(message: Message): Uint8Array {
   return t.encode(MESSAGE, { ...message, vertices: message.vertices.map(({ bytes }) => bytes) })
 }
 
-/** Every signature covers this hash, so that a vertex cannot be replayed in another DAG. */
-export const scopeOf = (agreement: string, name: string): Uint8Array => sha256(utf8(`${agreement}/${name}`))
+export const digestOf = (bytes: Uint8Array): string => toBase64url(sha256(bytes))
+export const scopeOf = (agreement: string, name: string): string => digestOf(utf8(`${agreement}/${name}`))
+/** Decodes a value of the agreement, which a hostile proposer may have chosen. */
+export const decodeValue = <Value>(codec: t.Codec<Value>, value: unknown): Value | undefined =>
+  value instanceof Uint8Array ? t.tryDecode(codec, value) : undefined
 
-export const idOf = (bytes: Uint8Array): string => toBase64url(concat([bytes.subarray(0, 4), sha256(bytes)]))
-
-export async function signVertex(
-  scope: Uint8Array,
-  self: { readonly id: string; readonly key: SigningKey },
-  draft: Draft,
-): Promise<Vertex> {
-  const body = t.encode(DRAFT, draft)
-  const bytes = concat([body, self.key.publicKey, await self.key.sign(CONTEXT, concat([scope, body]))])
-  return { ...draft, id: idOf(bytes), author: self.id, bytes }
+/** Returns undefined if the content is malformed. */
+export function fromSigned(signed: Signed): Vertex | undefined {
+  const { id, proposer, seen, timeMs, bytes } = signed
+  const content = decodeValue(CONTENT, copyOfValue(signed))
+  return content && { ...content, id: `${seen}.${id}`, author: proposer, seen, timeMs, bytes }
 }
 
-/** Resolves to undefined if the vertex is malformed or forged. It is copied, so that it does not keep a large message in memory. */
+/** Resolves to undefined if the vertex is malformed or forged. `known` holds vertices whose signatures have already been verified. */
 export async function checkVertex(
-  { hash, signatures }: Pick<Suite, 'hash' | 'signatures'>,
-  scope: Uint8Array,
-  source: Uint8Array,
+  crypto: Crypto,
+  scope: string,
+  bytes: Uint8Array,
+  known?: ReadonlyMap<string, Vertex>,
 ): Promise<Vertex | undefined> {
-  const bytes = source.slice()
-  const body = bytes.subarray(0, -SIGNED_BYTES)
-  const key = bytes.subarray(-SIGNED_BYTES, -SIZES.signature)
-  const draft = t.tryDecode(DRAFT, body)
-  if (
-    !draft ||
-    !(await signatures.verify(key, CONTEXT, concat([scope, body]), bytes.subarray(-SIZES.signature)))
-  )
-    return undefined
-  return { ...draft, id: idOf(bytes), author: peerIdText(await peerIdOf(hash, key)), bytes }
+  const signed = await decodeVertex(crypto.hash, bytes).catch(() => undefined)
+  const vertex = signed && fromSigned(signed)
+  return vertex && (known?.has(vertex.id) || (await isSignedFor(crypto, scope, signed))) ? vertex : undefined
 }
