@@ -19,7 +19,16 @@ import type { Dag, DagEvents, DagOptions, NetworkState, NetworkStateOptions, Ver
 import { keyOf, OpenDag, vertexOf } from './open-dag.ts'
 
 export type { NetworkNode, TopologyChange } from '../../protocol/dag/network-state.ts'
-export type * from './api.ts'
+export type {
+  Dag,
+  DagEvents,
+  DagOptions,
+  FinalVertex,
+  NetworkState,
+  NetworkStateOptions,
+  VerifiedVertex,
+  Vertex,
+} from './api.ts'
 
 type AnyAgreement = Pick<Agreement, 'id' | 'members' | keyof Handle>
 
