@@ -264,7 +264,7 @@ export class OpenDag {
     }
     const failed = (cause: unknown) =>
       void this.#resource.end(new WaypostError('storage-failed', 'the DAG could not be stored', { cause }))
-    if (this.#host.isPersistent) this.#saving = this.#saving.then(save).catch(failed)
+    this.#saving = this.#saving.then(save).catch(failed)
     return this.#saving
   }
 }
