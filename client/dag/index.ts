@@ -2,6 +2,7 @@
 
 import * as t from '../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import * as wire from '../../protocol/dag/crypto/wire.ts'
 import { applyChange, changesFor, isValidChange } from '../../protocol/dag/network-state.ts'
 import { type Agreement, agreementAccessOf, verifyDecision } from '../agreement/index.ts'
@@ -157,7 +158,7 @@ export async function openNetworkState(
     const endpoints = access.peers().filter(({ id }) => id === peer)
     // A peer that we have blocked, or cannot see without the edge, may well still be there for the others.
     if (endpoints.length === 0)
-      return dag.state === 'connected' && !isBlocked(peer) ? 'absent' : 'unreachable'
+      return dag.state === 'connected' && !isBlocked(peer as PeerId) ? 'absent' : 'unreachable'
     const link = endpoints.map((endpoint) => links.of(endpoint)).find((each) => each?.isReachable)
     return link === undefined ? 'unreachable' : link.roundTripMs
   }

@@ -14,6 +14,7 @@ import { signVertex } from '../../protocol/agreement/crypto/signatures.ts'
 import { concat, utf8 } from '../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { encode } from '../../protocol/core/base/codec.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { CONTENT, MESSAGE, scopeOf } from '../../protocol/dag/crypto/wire.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -179,7 +180,7 @@ it('ignores the forged and invalid vertices of a member, and its proposals of ju
     )
   for (const vertex of vertices)
     await host.send(
-      clients[0].id,
+      clients[0].id as PeerId,
       concat([utf8(scope), encode(MESSAGE, { kind: 'vertices', vertices: [vertex.bytes] })]),
     )
   await dags[1].append('3A')

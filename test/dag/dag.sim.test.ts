@@ -256,13 +256,13 @@ it('declines a batch that would make the data too large, and goes on', () => {
   const { world, ada } = four()
   for (const device of world.devices)
     device.apply = (vertex, data) =>
-      Boolean(data.set(1, contentOf(vertex) === 'big' ? new Uint8Array(5e6) : 2))
+      Boolean(data.set('key', contentOf(vertex) === 'big' ? new Uint8Array(5e6) : 2))
   world.append(ada, 'big')
   world.run(15_000)
   expect([ada.machine.checkpoint.number, ada.data.size]).toEqual([1, 0])
   world.append(ada)
   world.run(15_000)
-  expect(ada.data.get(1)).toBe(2)
+  expect(ada.data.get('key')).toBe(2)
 })
 
 it.each([1, 2, 3, 4, 5, 6, 7, 8])(
