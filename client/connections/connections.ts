@@ -36,6 +36,8 @@ const ORDERED = [
   ['linksMin', 'linksMax'],
   ['serverLinksMin', 'serverLinksMax'],
   ['suspectMs', 'failMs'],
+  ['hubsMin', 'hubsMax'],
+  ['hubReleasePercent', 'hubPromotePercent'],
 ] as const
 
 /** Returns the settings with the changes applied. Throws if the result is invalid. */

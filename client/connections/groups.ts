@@ -1,13 +1,14 @@
 // Finds candidate neighbours for an overlay. Peers meet in hidden rooms called groups: each peer stays in a home group, and briefly joins a
 // second group to open links to random peers.
 //
-// A member's metadata consists of its origin (location, network and join time), which the edge writes, followed by one byte of flags, which
-// the member writes itself.
+// A member's metadata consists of its origin (location, network and join time), which the edge writes, followed by one byte of flags and an
+// optional placement, which the member writes itself.
 
-import { keyOf } from '../../protocol/connections/frames.ts'
+import { keyOf, type Placement, placementCodec } from '../../protocol/connections/frames.ts'
 import { RETRY_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import type { Member, TopologyInput } from '../../protocol/connections/topology/types.ts'
+import { encode, tryDecode } from '../../protocol/core/base/codec.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
 import { GROUP_PREFIX, isOwnEntry, ORIGIN_BYTES, readOrigin } from '../../protocol/core/room/origin.ts'
 import {
@@ -21,7 +22,7 @@ import {
 } from '../core/index.ts'
 import { isRelayPeer, isServer } from './device.ts'
 
-type Traits = Pick<Member, 'isRelayPeer' | 'isReachable' | 'isServer'>
+type Traits = Pick<Member, 'isRelayPeer' | 'isReachable' | 'isServer' | 'placement'>
 
 interface GroupOptions {
   readonly name: string
@@ -57,7 +58,7 @@ class GroupRoom {
     this.#changed = oncePerMicrotask(changed)
     this.#room = host.links.joinRoom({
       name,
-      metadata: this.#flags(),
+      metadata: this.#metadata(),
       joinTimeoutMs: JOIN_TIMEOUT_MS,
       accept: async (member) => this.#seen(member),
       joined: () => this.#become('joined'),
@@ -83,10 +84,10 @@ class GroupRoom {
   }
 
   describe(traits: Traits): void {
-    const [before] = this.#flags()
+    const before = this.#metadata().join()
     this.#traits = traits
-    if (this.#flags()[0] === before) return
-    this.#room.describe(this.#flags())
+    if (this.#metadata().join() === before) return
+    this.#room.describe(this.#metadata())
     this.#changed()
   }
 
@@ -121,20 +122,22 @@ class GroupRoom {
       isReachable: has(FLAG.reachable),
       isServer: has(FLAG.server),
       isTemporary: has(FLAG.temporary),
+      placement: tryDecode(placementCodec, known.metadata.subarray(ORIGIN_BYTES + 1)),
     })
     this.#changed()
     return !isOwn
   }
 
-  #flags(): Uint8Array {
-    const { isRelayPeer, isReachable, isServer } = this.#traits
+  #metadata(): Uint8Array {
+    const { isRelayPeer, isReachable, isServer, placement } = this.#traits
     const flags = [
       isRelayPeer && FLAG.relayPeer,
       isReachable && FLAG.reachable,
       isServer && FLAG.server,
       this.#isTemporary && FLAG.temporary,
     ]
-    return Uint8Array.of(flags.reduce<number>((all, flag) => all | Number(flag), 0))
+    const byte = flags.reduce<number>((all, flag) => all | Number(flag), 0)
+    return Uint8Array.of(byte, ...(placement === undefined ? [] : encode(placementCodec, placement)))
   }
 }
 
@@ -145,6 +148,7 @@ export class Groups {
   #home: GroupRoom | undefined
   #temporary: GroupRoom | undefined
   #temporaryName: string | undefined
+  #placement: Placement | undefined
   #isOffline = false
   #rejoin: Alarm | undefined
 
@@ -159,6 +163,7 @@ export class Groups {
       isRelayPeer: isRelayPeer(this.#settings),
       isReachable: this.#host.links.isReachable,
       isServer: isServer(),
+      placement: this.#placement,
     }
   }
 
@@ -204,6 +209,12 @@ export class Groups {
   /** Publishes this client's traits to the group, for example after it has become a light peer or has learned its NAT type. */
   describe(): void {
     this.#home?.describe(this.traits)
+  }
+
+  /** Publishes a placement. It passes through the codec first, so that we cluster by the same rounded values as the other members. */
+  place(placement: Placement | undefined): void {
+    this.#placement = placement && tryDecode(placementCodec, encode(placementCodec, placement))
+    this.describe()
   }
 
   leave(): void {

@@ -106,8 +106,15 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   }
 
   get status(): OverlayStatus {
-    const { shape, role } = this.#machine
-    return { name: this.#name, shape, role, isRelayPeer: this.isRelayPeer, neighbours: this.#neighbours.size }
+    const { shape, role, cluster: own } = this.#machine
+    const idOf = ({ peer }: { readonly peer: string }) => endpointOf(peer).id
+    const cluster = own && {
+      members: own.members.map(idOf),
+      hubs: own.hubs.map(idOf),
+      loadPercent: own.loadPercent,
+    }
+    const { isRelayPeer } = this
+    return { name: this.#name, shape, role, isRelayPeer, neighbours: this.#neighbours.size, cluster }
   }
 
   send(to: Endpoint, bytes: Uint8Array, options: OverlaySendOptions = {}): Promise<boolean> {
@@ -186,6 +193,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
 
   #perform(effect: TopologyEffect): void {
     if (effect.kind === 'temporaryJoin') return this.#groups.setTemporaryJoin(effect.isWanted)
+    if (effect.kind === 'place') return this.#groups.place(effect.placement)
     const { traffic, circuits } = this.#connections
     const { peer } = effect
     const endpoint = endpointOf(peer)

@@ -93,6 +93,10 @@ export interface OverlayStatus {
   readonly role: Role
   readonly isRelayPeer: boolean
   readonly neighbours: number
+  /** The peer ids in this client's latency cluster, and the mean load of its hubs. Undefined if the client is in no cluster. */
+  readonly cluster:
+    | { readonly members: readonly string[]; readonly hubs: readonly string[]; readonly loadPercent: number }
+    | undefined
 }
 
 export interface ConnectionsStatus {

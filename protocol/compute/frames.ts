@@ -26,6 +26,8 @@ const FRAME = t.union({
     uplinkKbps: t.u32,
     roundTripMs: t.u16,
     relayed: perPeer(t.record({ peer: text, kbps: t.u32 })),
+    /** The measured round trips to other peers. The list is empty unless the sender has enabled `clusters`. */
+    roundTrips: perPeer(t.record({ peer: text, ms: t.u16 })),
   },
   wait: { tag: text },
   cancel: { tag: text },

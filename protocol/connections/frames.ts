@@ -35,6 +35,17 @@ const kbps = t.mapped(
   (value) => Math.min(t.u32.max, Math.ceil(value)),
 )
 
+/** The largest magnitude of a coordinate's components. Whole milliseconds are sent, offset by this value. */
+export const COORDINATE_MS_MAX = 1_000
+const axis = t.mapped(
+  t.atMost(t.u16, 2 * COORDINATE_MS_MAX),
+  (raw) => raw - COORDINATE_MS_MAX,
+  (ms) => Math.round(ms) + COORDINATE_MS_MAX,
+)
+const coordinate = t.record({ x: axis, y: axis, z: axis, height: t.checked(axis, (ms) => ms >= 0) })
+/** What a peer publishes in its group's roster while latency clusters are enabled (topology/clusters.ts). */
+export const placementCodec = t.record({ coordinate, isHub: t.flag, loadPercent: t.atMost(t.u8, 100) })
+
 const message = t.union({
   /** Requests to become a neighbour. `isUnderconnected` means that the sender has fewer neighbours than its minimum. */
   graft: { slot: t.oneOf('near', 'random', 'super'), isUnderconnected: t.flag },
@@ -44,6 +55,8 @@ const message = t.union({
   /** Requests an `introduce` message with the receiver's neighbours. It is sent only while the edge is unreachable. */
   requestPeers: {},
   introduce: { peers: t.list(peer, { max: INTRODUCTIONS_MAX }) },
+  /** The sender's current network coordinate. Neighbours in other groups cannot read it from a roster. */
+  coordinate: { coordinate },
 })
 
 const frame = t.union({
@@ -60,6 +73,8 @@ const frame = t.union({
   datagram: { overlay: t.u32, number: t.u32, previous: t.sized(t.rest), bytes: t.rest },
 })
 
+export type Coordinate = t.Infer<typeof coordinate>
+export type Placement = t.Infer<typeof placementCodec>
 export type TopologyMessage = t.Infer<typeof message>
 export type Frame = t.Infer<typeof frame>
 export type CircuitFrame = Extract<Frame, { kind: 'forward' | 'forwarded' }>

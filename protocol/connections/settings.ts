@@ -13,6 +13,8 @@ export const CHOICES = {
   relay: ['on', 'off'],
   /** When bulk streams slow down to keep latency low. `auto` means during calls and while unreliable messages are being sent. */
   bulkYields: ['auto', 'always', 'never'],
+  /** Whether overlays group their peers by measured round trips, and choose hubs per cluster. All peers should use the same cluster settings. */
+  clusters: ['off', 'on'],
 } as const
 
 /** Bandwidth limits in kbit/s, in total and per peer. `Infinity` means unlimited. */
@@ -66,6 +68,17 @@ export const NUMBERS = {
   /** In a star-shaped overlay, how many links a peer opens to supernodes, and how many of its low-latency links go to hubs. */
   superLinks: 2,
   hubLinks: 2,
+  /** A latency cluster has at least `clusterSizeMin` members, and no estimated round trip between two of them exceeds `clusterDiameterMs`. */
+  clusterSizeMin: 5,
+  clusterDiameterMs: 50,
+  /** A hub links to the hubs of other clusters only if they are within this round trip. */
+  interClusterMs: 200,
+  /** The range for the number of hubs in each cluster. */
+  hubsMin: 2,
+  hubsMax: 12,
+  /** A cluster gains a hub while the mean load of its hubs is above `hubPromotePercent`, and loses one while it is below `hubReleasePercent`. */
+  hubPromotePercent: 80,
+  hubReleasePercent: 50,
   /** The rate limit for one neighbour's messages in one overlay. An honest peer in a busy topic sends at about half of this rate. */
   messagesPerSecond: 400,
   messagesBurst: 800,
@@ -95,5 +108,6 @@ export const DEFAULTS: ConnectionSettings = {
   mode: 'auto',
   relay: 'on',
   bulkYields: 'auto',
+  clusters: 'off',
   supernodes: [],
 }

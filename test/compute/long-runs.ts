@@ -5,6 +5,7 @@ import { behind } from '../nat/long-runs.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import type { LongRun, LongRunResult, LongRuns } from '../support/long-run.ts'
+import { compareRows } from './latency-rows.ts'
 import { type Joining, mapTogether, trainTogether } from './pages.ts'
 import { roundsToLearn, withLosses } from './scenarios.ts'
 import { chatBesideAverages } from './slow-line.ts'
@@ -52,6 +53,7 @@ export const runs: LongRuns = {
     })
   }),
   chat: behind(['ada=full-cone', 'bob=full-cone'], chatBesideAverages),
+  clusters: { size: 20, run: compareRows },
   losses: {
     size: 10_000,
     run(rounds, { seed }) {

@@ -13,7 +13,7 @@ import type {
   Vector,
 } from '../../protocol/compute/averaging/types.ts'
 import { encodeFrame, tryDecodeFrame } from '../../protocol/compute/frames.ts'
-import { seededLatency } from '../sim/latency.ts'
+import { type Latency, seededLatency } from '../sim/latency.ts'
 import { World } from '../sim/simulator.ts'
 
 const UPLINK_KBPS = 20_000
@@ -36,6 +36,11 @@ export interface Node {
   sentBytes: number
 }
 
+interface WorldOptions {
+  readonly latency?: Latency
+  readonly clusters?: boolean
+}
+
 export class AveragingWorld {
   readonly world: World
   readonly nodes = new Map<string, Node>()
@@ -45,11 +50,18 @@ export class AveragingWorld {
   progressAtMs = 0
   readonly #latency
   readonly #compress: Compress
+  readonly #clusters: boolean
   #count = 0
 
-  constructor(size: number, compress: Compress, seed: number | string = 1) {
+  constructor(
+    size: number,
+    compress: Compress,
+    seed: number | string = 1,
+    { latency, clusters = false }: WorldOptions = {},
+  ) {
+    this.#clusters = clusters
     this.world = new World(seed)
-    this.#latency = seededLatency(this.world.random('map'))
+    this.#latency = latency ?? seededLatency(this.world.random('map'))
     this.#compress = compress
     for (let i = 0; i < size; i++) this.add()
   }
@@ -75,6 +87,7 @@ export class AveragingWorld {
       self: name,
       random: () => random.unit(),
       linkTo,
+      clusters: this.#clusters,
       progressAtMs: () => this.progressAtMs,
     })
     const runner = new MachineRunner(machine, (effect) => this.#perform(node, effect), time)

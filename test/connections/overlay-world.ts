@@ -4,7 +4,7 @@
 // This does not use test/sim/simulator.ts, because there are no future events to queue. Messages arrive instantly, and the machines that
 // are due wake together once a second.
 
-import type { TopologyMessage } from '../../protocol/connections/frames.ts'
+import type { Placement, TopologyMessage } from '../../protocol/connections/frames.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 import { Topology } from '../../protocol/connections/topology/machine.ts'
 import type { Member, TopologyEffect, TopologyInput } from '../../protocol/connections/topology/types.ts'
@@ -21,14 +21,17 @@ export class OverlayWorld {
   /** The peers to which each machine holds a link. */
   readonly held = new Map<string, Set<string>>()
   holds = 0
-  readonly #settings: ConnectionSettings
+  placements = 0
+  /** By default, a round trip follows from the locations that the edge reports. */
+  roundTripMs = (a: Member, b: Member) => 30 + distanceKm(a.cell, b.cell) / 67
+  readonly settings: ConnectionSettings
   readonly #random = new Random('overlay')
   readonly #inputs: [peer: string, input: TopologyInput][] = []
   #groups: readonly Member[][] = []
   #added = 0
 
   constructor(settings: Partial<ConnectionSettings> = {}) {
-    this.#settings = { ...DEFAULTS, ...settings }
+    this.settings = { ...DEFAULTS, ...settings }
   }
 
   /** Adds peers, by default each on a different network. Call `announce` afterwards. */
@@ -47,7 +50,7 @@ export class OverlayWorld {
       if (isHostile) return peer
       this.machines.set(
         peer,
-        new Topology({ self, random: () => this.#random.below(1e9) / 1e9, settings: this.#settings }),
+        new Topology({ self, random: () => this.#random.below(1e9) / 1e9, settings: this.settings }),
       )
       this.held.set(peer, new Set())
       return peer
@@ -78,6 +81,7 @@ export class OverlayWorld {
     for (const endMs = this.nowMs + ms; this.nowMs < endMs; ) {
       this.nowMs += 1_000
       eachSecond()
+      if (this.placements > 0) this.#sendRosters()
       for (const [peer, { wakeAtMs }] of this.machines)
         if (wakeAtMs !== undefined && wakeAtMs <= this.nowMs) this.give(peer, { kind: 'wake' })
     }
@@ -113,9 +117,27 @@ export class OverlayWorld {
     return reached.size / this.machines.size
   }
 
+  /** Publishes a placement. The new roster reaches the group within a second. */
+  #place(peer: string, placement: Placement | undefined): void {
+    const member = { ...(this.members.get(peer) as Member), placement }
+    this.members.set(peer, member)
+    this.placements++
+    this.give(peer, { kind: 'self', member })
+  }
+
+  #sendRosters(): void {
+    this.#groups = this.#groups.map((before) => {
+      if (before.every((member) => member === this.members.get(member.peer))) return before
+      const members = before.flatMap(({ peer }) => this.members.get(peer) ?? [])
+      for (const { peer } of members) this.give(peer, { kind: 'group', group: 'home', members })
+      return members
+    })
+  }
+
   #perform(from: string, effect: TopologyEffect): void {
     const held = this.held.get(from) as Set<string>
     if (effect.kind === 'send') this.send(from, effect.peer, effect.message)
+    if (effect.kind === 'place') this.#place(from, effect.placement)
     if (effect.kind === 'release' && !held.delete(effect.peer))
       throw new Error('released a link that was not held')
     if (effect.kind === 'temporaryJoin' && effect.isWanted)
@@ -129,7 +151,7 @@ export class OverlayWorld {
     held.add(effect.peer)
     this.holds++
     const other = this.members.get(effect.peer)
-    const roundTripMs = 30 + distanceKm(this.members.get(from)?.cell ?? 0, other?.cell ?? 0) / 67
+    const roundTripMs = other && this.roundTripMs(this.members.get(from) ?? other, other)
     this.give(from, {
       kind: 'link',
       peer: effect.peer,

@@ -1,6 +1,6 @@
 // Models the latency between nodes. By default, a seed places the nodes on a map fitted to PlanetLab measurements (round trips of 32 ms at
 // p10, 135 ms at p50 and 291 ms at p90), so results are the same on every machine. `measuredLatency` uses the raw measurements instead, if
-// their file is next to the project.
+// their file is next to the project or named by WAYPOST_PLANETLAB (see README.md).
 
 import { existsSync, readFileSync } from 'node:fs'
 import type { Region } from '../../protocol/core/edge/regions.ts'
@@ -14,6 +14,8 @@ export interface Position {
   readonly x: number
   readonly y: number
   readonly accessMs: number
+  /** Set for a PlanetLab host: its index, and its measured round trips to all hosts. */
+  readonly measured?: { readonly host: number; readonly roundTripsMs: readonly number[] }
 }
 
 /**
@@ -66,6 +68,7 @@ export function centreOf(name: Region): Position {
 }
 
 export function oneWayMs(a: Position, b: Position): number {
+  if (a.measured && b.measured) return Math.max(1, a.measured.roundTripsMs[b.measured.host] as number) / 2
   return (Math.hypot(a.x - b.x, a.y - b.y) + a.accessMs + b.accessMs) / 2
 }
 
@@ -80,16 +83,32 @@ export function randomPosition(random: Random): Position {
   }
 }
 
-const MEASURED = new URL('../../../shared/data/planetlab-rtt-ms.csv', import.meta.url)
+const MEASURED =
+  process.env.WAYPOST_PLANETLAB ?? new URL('../../../shared/data/planetlab-rtt-ms.csv', import.meta.url)
 
-/** Returns undefined if the file with the measurements does not exist. */
-export function measuredLatency(random: Random): Latency | undefined {
+/**
+ * Returns the round trips between all pairs of PlanetLab hosts, or undefined if the file does not exist. The file holds either the published
+ * square matrix, of which we take the smaller direction, or only its lower triangle.
+ */
+export function measuredRoundTrips(): number[][] | undefined {
   if (!existsSync(MEASURED)) return undefined
-  // The file holds a lower triangular matrix: row i lists the round-trip times from host i to hosts 0 … i-1. The row of host 0 is empty.
   const rows = readFileSync(MEASURED, 'utf8')
     .trimEnd()
     .split('\n')
-    .map((row) => row.split(',').filter(Boolean).map(Number))
+    .map((row) =>
+      row
+        .split(/[,\s]+/)
+        .filter(Boolean)
+        .map(Number),
+    )
+  const from = (a: number, b: number) => rows[a]?.[b] ?? Number.POSITIVE_INFINITY
+  return rows.map((_, a) => rows.map((_, b) => (a === b ? 0 : Math.round(Math.min(from(a, b), from(b, a))))))
+}
+
+/** Returns undefined if the file with the measurements does not exist. */
+export function measuredLatency(random: Random): Latency | undefined {
+  const rows = measuredRoundTrips()
+  if (rows === undefined) return undefined
   const hosts = rows.length
   const hostOf = new Map<string, number>()
   const host = (name: string) => {

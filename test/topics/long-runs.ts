@@ -2,6 +2,7 @@
 // results.
 
 import type { LongRun, LongRuns } from '../support/long-run.ts'
+import { compareClusters } from './simulation/planetlab.ts'
 import { churn, edgeLost, hostile, meshOnly, silentRelays, withTree } from './simulation/scenarios.ts'
 import type { TopicSetup } from './simulation/topic.ts'
 
@@ -120,6 +121,7 @@ export const runs: LongRuns = {
   ),
   'few-hostile': attacked(110, 1 / 11),
   'most-hostile': attacked(220, 10 / 11),
+  clusters: { size: 5, run: compareClusters },
   nats: { run: async (...all) => (await import('./behind-nats.ts')).behindNats.run(...all) },
   speed: aMinute(true),
   'speed-tree': aMinute(false),

@@ -9,7 +9,7 @@ import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { type Machine, randomU32 } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
 import { GATHER_MS_MAX } from '../limits.ts'
-import { type Candidate, loadMs, planRound } from './plan.ts'
+import { type Candidate, inLatencyRows, loadMs, planRound, rotated } from './plan.ts'
 import { Series } from './series.ts'
 import type { AveragingConfig, AveragingEffect, AveragingFrame, AveragingInput, Context } from './types.ts'
 import { median } from './vectors.ts'
@@ -118,8 +118,7 @@ class Coordinator {
     const { base, round } = commonBase(ready, this.#context.self)
     // Owners rotate, so that no peer controls the same segment for long.
     ready.sort((a, b) => (a.peer < b.peer ? -1 : 1))
-    ready.push(...ready.splice(0, round % ready.length))
-    const plan = planRound(ready)
+    const plan = planRound(inLatencyRows(ready, round) ?? rotated(ready, round))
     const members = plan.members.map((each) => ({
       peer: each.peer,
       uplinkKbps: each.uplinkKbps,

@@ -1,6 +1,7 @@
 // Plans a round of averaging. It chooses the schedule, estimates the duration, arranges a large group in a grid, and assigns each
 // owner its segment.
 
+import { clusterByRoundTrip } from '../../connections/clustering.ts'
 import type { Frame } from '../frames.ts'
 import { RING_PEERS_MAX } from '../limits.ts'
 import type { Context } from './types.ts'
@@ -112,6 +113,27 @@ export function gridOf<Member>(members: readonly Member[]): { rows: Member[][]; 
   const count = members.length <= ROW_PEERS_MAX ? 1 : Math.floor(Math.sqrt(members.length))
   const rows = Array.from({ length: count }, (_, row) => members.filter((_, i) => i % count === row))
   return { rows, columns: Math.floor(members.length / count) }
+}
+
+export function rotated<Member>(members: readonly Member[], by: number): Member[] {
+  return members.map((_, i) => members[(i + by) % members.length]!)
+}
+
+/**
+ * Orders the members so that `gridOf` puts peers with short round trips into the same row, because two of a grid's three steps stay within
+ * a row. Returns undefined if the group forms no grid, or no pair was measured. A pair counts as near only if neither peer reports otherwise.
+ */
+export function inLatencyRows(members: readonly Candidate[], round: number): Candidate[] | undefined {
+  if (members.length <= ROW_PEERS_MAX || members.filter(({ roundTrips }) => roundTrips.length > 0).length < 2)
+    return undefined
+  const reports = new Map(
+    members.map((each) => [each, new Map(each.roundTrips.map(({ peer, ms }) => [peer, ms]))]),
+  )
+  const reported = (from: Candidate, to: Candidate) => reports.get(from)!.get(to.peer) ?? 0xffff
+  const between = (a: Candidate, b: Candidate) => Math.max(reported(a, b), reported(b, a))
+  const near = clusterByRoundTrip(members, between, Number.POSITIVE_INFINITY).flat()
+  const rows = gridOf(members).rows.map(({ length }) => rotated(near.splice(0, length), round))
+  return members.map((_, i) => rows[i % rows.length]![Math.floor(i / rows.length)]!)
 }
 
 /**

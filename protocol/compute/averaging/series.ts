@@ -199,6 +199,9 @@ export class Series {
       uplinkKbps: Math.round(links.reduce((sum, { kbps }) => sum + kbps, 0)),
       roundTripMs: Math.min(0xffff, Math.round(Math.max(0, ...links.map(({ roundTripMs }) => roundTripMs)))),
       relayed: links.filter(({ isRelayed }) => isRelayed).slice(0, RING_PEERS_MAX),
+      roundTrips: links
+        .filter(({ roundTripMs }) => this.#context.clusters && roundTripMs > 0)
+        .map(({ peer, roundTripMs }) => ({ peer, ms: Math.min(0xffff, Math.ceil(roundTripMs)) })),
     })
   }
 

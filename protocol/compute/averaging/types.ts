@@ -18,6 +18,8 @@ export interface AveragingConfig {
   readonly self: string
   readonly random: Random
   linkTo(peer: string): Link
+  /** Whether to report round trips to the coordinator, so that it can put nearby peers in the same row of a grid. */
+  readonly clusters?: boolean
   /** Returns when a chunk of a large frame last arrived. The machine uses this to tell a slow connection from a stalled one. */
   progressAtMs(): number
 }

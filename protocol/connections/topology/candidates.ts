@@ -5,15 +5,13 @@ import { pickOne } from '../../core/base/random.ts'
 import { distanceKm } from '../../core/room/origin.ts'
 import { Backoff } from '../backoff.ts'
 import { SCORE_ROUND_TRIP_MS } from '../limits.ts'
+import { estimateMs, KM_PER_MS } from './coordinates.ts'
 import { type Candidate, lowest, type Neighbour, scoreOf } from './neighbour.ts'
 import type { Group, Slots } from './slots.ts'
 import type { Member, Slot, TopologyConfig } from './types.ts'
 
 /** A neighbour that was chosen for low latency is replaced if another peer's score is higher by this fraction in two consecutive rounds. */
 const BETTER_BY = 0.2
-
-/** The distance that adds 1 ms to a round trip. Light in fibre would cover 100 km, but cables are about 50% longer than a straight line. */
-const KM_PER_MS = 67
 
 export class Candidates {
   readonly backoff = new Backoff()
@@ -37,13 +35,37 @@ export class Candidates {
     if (this.isEdgeOffline) return slot === 'super' ? undefined : this.#introduced(nowMs)
     const { random } = this.#config
     const from = (group: Group | undefined) => this.#free(group, slot, nowMs, leaving)
-    if (this.isNear(slot)) return this.#nearest(this.#preferHubs(from(this.#slots.home)))
+    if (this.isNear(slot)) {
+      const free = from(this.#slots.home)
+      return this.#nearest(this.#missingHubs(free)) ?? this.#nearest(free)
+    }
     return pickOne(from(this.temporary), random) ?? pickOne(from(this.#slots.home), random)
   }
 
   isNear(slot: Slot): boolean {
     if (slot !== 'super') return slot === 'near'
     return this.#slots.count((other) => other.slot === 'super' && other.isChosen) === 0
+  }
+
+  /** Returns a hub that should replace the given near neighbour. Clusters and their hubs change over time, so links have to follow them. */
+  hubInsteadOf(neighbour: Neighbour, nowMs: number): Candidate | undefined {
+    if (this.#slots.cluster === undefined) return undefined
+    return this.#nearest(this.#missingHubs(this.#free(this.#slots.home, 'near', nowMs, neighbour)))
+  }
+
+  /**
+   * Returns true for the links that hold clusters together: from a member to a hub of its own cluster, and from a hub to the hubs of nearby
+   * clusters. A measured round trip may be twice the diameter because estimates are inexact. Beyond that, the coordinate was wrong or a lie.
+   */
+  isClusterLink(from: Member, to: Member, roundTripMs: number | undefined): boolean {
+    const slots = this.#slots
+    const { interClusterMs, clusterDiameterMs } = this.#config.settings
+    const own = slots.clusters?.get(from.peer)
+    if (own === undefined || roundTripMs === undefined || slots.roleIn(slots.home, to.peer) !== 'hub')
+      return false
+    const isInside = own === slots.clusters?.get(to.peer)
+    if (slots.roleIn(slots.home, from.peer) === 'hub') return !isInside && roundTripMs <= interClusterMs
+    return isInside && roundTripMs <= 2 * clusterDiameterMs
   }
 
   /** Returns a member whose expected score is clearly higher than that of the given near neighbour. */
@@ -105,10 +127,14 @@ export class Candidates {
     return nowMs >= this.backoff.retryAtMs(member.peer) && slots.fits(member, leaving)
   }
 
-  #preferHubs(free: Candidate[]): Candidate[] {
-    if (this.#slots.count(({ role }) => role === 'hub') >= this.#config.settings.hubLinks) return free
-    const hubs = free.filter(({ role }) => role === 'hub')
-    return hubs.length > 0 ? hubs : free
+  /** Returns the candidates that would give this peer one of its `hubLinks`, or none if it has them all. */
+  #missingHubs(free: readonly Candidate[]): Candidate[] {
+    const { self, clusters } = this.#slots
+    const isWanted = ({ member, role }: Candidate, roundTripMs = this.#distanceMs(member)) =>
+      clusters === undefined ? role === 'hub' : this.isClusterLink(self, member, roundTripMs)
+    if (this.#slots.count((other) => isWanted(other, other.roundTripMs)) >= this.#config.settings.hubLinks)
+      return []
+    return free.filter((each) => each.member.placement?.loadPercent !== 100 && isWanted(each))
   }
 
   /** Adds up to 1 ms of random noise, so that peers in the same location do not all pick the same member. */
@@ -116,7 +142,9 @@ export class Candidates {
     return lowest(free, ({ member }) => this.#distanceMs(member) + this.#config.random())
   }
 
-  #distanceMs({ cell }: Member): number {
+  #distanceMs({ cell, placement }: Member): number {
+    const own = this.#slots.self.placement
+    if (own !== undefined && placement !== undefined) return estimateMs(own.coordinate, placement.coordinate)
     return distanceKm(this.#slots.self.cell, cell) / KM_PER_MS
   }
 }

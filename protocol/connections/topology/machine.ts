@@ -9,9 +9,11 @@
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { HOUR_MS, MINUTE_MS, NEVER } from '../../core/base/units.ts'
-import type { TopologyMessage } from '../frames.ts'
+import type { Coordinate, TopologyMessage } from '../frames.ts'
 import { ANSWER_WAIT_MS, DELIVERY_RATIO_MIN, INTRODUCTIONS_MAX, RETRY_MS } from '../limits.ts'
 import { Candidates } from './candidates.ts'
+import { type Cluster, shouldBeHub } from './clusters.ts'
+import { coordinateAt, movedMs, refine } from './coordinates.ts'
 import { type Candidate, lowest, Neighbour } from './neighbour.ts'
 import { Group, Slots } from './slots.ts'
 import type {
@@ -44,6 +46,8 @@ const ROTATE_AGE_MS = HOUR_MS
 export const FAILING_MS_MAX = 30_000
 /** Number of forged messages after which a neighbour is dropped. */
 const FORGED_MAX = 3
+/** A peer publishes a new coordinate only after it has moved this far, because the edge forwards each placement to the whole group. */
+const REPUBLISH_MS = 10
 
 /**
  * Chooses an overlay's shape from its size. Hysteresis and a delay prevent the mesh from being rebuilt repeatedly while the size hovers
@@ -100,6 +104,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #outscored: Neighbour | undefined
   /** The random neighbour that will be pruned once its replacement has joined. */
   #rotating: Neighbour | undefined
+  #coordinate: Coordinate | undefined
   #nowMs = 0
   #effects: TopologyEffect[] = []
 
@@ -115,6 +120,10 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   get role(): Role {
     return this.#slots.role
+  }
+
+  get cluster(): Cluster | undefined {
+    return this.#slots.cluster
   }
 
   get neighbours(): readonly string[] {
@@ -222,6 +231,9 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
         const peers = others.slice(-INTRODUCTIONS_MAX).map((other) => other.member.peer)
         return this.#send(peer, { kind: 'introduce', peers })
       }
+      case 'coordinate':
+        if (neighbour !== undefined) neighbour.coordinate = message.coordinate
+        return
       case 'introduce':
         if (neighbour?.state === 'joined') this.#candidates.introductions.set(peer, message.peers)
     }
@@ -263,6 +275,9 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     if (this.#shape.shape === undefined && slots.home.members.length === 0) return
     this.#shape.update(this.#size, slots.home.isStable(this.#nowMs), this.#nowMs)
     slots.shape = this.#shape.shape as Shape
+    const { settings } = this.#config
+    slots.clusters =
+      settings.clusters === 'on' ? slots.home.clusters(settings, slots.shape === 'star') : undefined
     for (const slot of SLOTS) while (this.#mayGraft && slots.lacks(slot)) if (!this.#fill(slot)) break
     if (this.#rotating !== undefined) this.#fill('random', this.#rotating)
     if (this.#awaitsRoster) return
@@ -335,6 +350,9 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     this.#discoverAtMs = this.#nowMs + DISCOVER_MS
     this.#refusals = 0
     this.#mayJoinTemporary = true
+    for (const neighbour of this.#slots.joined)
+      neighbour.roundTripMs = this.#config.roundTripOf?.(neighbour.member.peer) ?? neighbour.roundTripMs
+    if (!this.#candidates.isEdgeOffline) this.#place()
     if (this.#nowMs >= this.#optimiseAtMs) {
       this.#optimiseAtMs = this.#nowMs + OPTIMISE_MS
       this.#optimise()
@@ -347,23 +365,48 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     )
   }
 
+  /** Refines this peer's coordinate, decides whether it is a hub, and publishes its placement if that has changed noticeably. */
+  #place(): void {
+    const { settings, random } = this.#config
+    const { self, joined, cluster } = this.#slots
+    const before = self.placement
+    if (settings.clusters === 'off')
+      return void (before && this.#effects.push({ kind: 'place', placement: undefined }))
+    const samples = joined.flatMap(({ coordinate, member, roundTripMs }) =>
+      roundTripMs === undefined ? [] : { other: coordinate ?? coordinateAt(member.cell), roundTripMs },
+    )
+    if (samples.length === 0) return
+    const coordinate = refine(this.#coordinate ?? coordinateAt(self.cell), samples, random)
+    this.#coordinate = coordinate
+    for (const peer of this.neighbours) this.#send(peer, { kind: 'coordinate', coordinate })
+    const isHub = cluster !== undefined && shouldBeHub(self.peer, cluster, settings)
+    const loadPercent = isHub ? this.#slots.loadPercent : 0
+    const hasMoved = before === undefined || movedMs(before.coordinate, coordinate) >= REPUBLISH_MS
+    if (!hasMoved && isHub === before.isHub && loadPercent === before.loadPercent) return
+    const placement = { coordinate: hasMoved ? coordinate : before.coordinate, isHub, loadPercent }
+    this.#effects.push({ kind: 'place', placement })
+  }
+
   #optimise(): void {
     const slots = this.#slots
-    const { roundTripOf } = this.#config
     for (const member of slots.home.members) {
       const neighbour = slots.taken.get(member.peer)
       if (neighbour !== undefined) neighbour.member = member
     }
-    for (const neighbour of slots.joined) {
-      neighbour.roundTripMs = roundTripOf?.(neighbour.member.peer) ?? neighbour.roundTripMs
-      neighbour.decay()
-    }
+    for (const neighbour of slots.joined) neighbour.decay()
     for (let extra = slots.surplus(this.#nowMs); extra !== undefined; extra = slots.surplus(this.#nowMs))
       this.#drop(extra, 'retry')
     if (this.#candidates.isEdgeOffline) return
-    const near = slots.joined.filter(({ slot, member }) => slot === 'near' && member.isRelayPeer)
+    const isKept = ({ member, roundTripMs }: Neighbour) =>
+      this.#candidates.isClusterLink(slots.self, member, roundTripMs) ||
+      this.#candidates.isClusterLink(member, slots.self, roundTripMs)
+    const near = slots.joined.filter(
+      (each) => each.slot === 'near' && each.member.isRelayPeer && !isKept(each),
+    )
     const worst = lowest(near, (neighbour) => neighbour.score(this.#nowMs))
-    const better = worst && this.#candidates.betterThan(worst, this.#nowMs)
+    const better =
+      worst &&
+      (this.#candidates.hubInsteadOf(worst, this.#nowMs) ?? this.#candidates.betterThan(worst, this.#nowMs))
     if (better !== undefined && worst === this.#outscored)
       this.#hold(better, 'near', true).replaces = worst?.member.peer
     this.#outscored = better && worst !== this.#outscored ? worst : undefined

@@ -1,6 +1,7 @@
 // Tracks the state, behaviour and score of a neighbour, or of a peer that is about to become one.
 
 import { HOUR_MS } from '../../core/base/units.ts'
+import type { Coordinate } from '../frames.ts'
 import { DELIVERY_RATIO_MIN, SCORE_ROUND_TRIP_MS } from '../limits.ts'
 import type { Member, Role, Slot } from './types.ts'
 
@@ -28,6 +29,8 @@ export class Neighbour {
   /** When the current state began. */
   sinceMs: number
   roundTripMs: number | undefined
+  /** The network coordinate that the neighbour last sent. */
+  coordinate: Coordinate | undefined
   /** The neighbour that this peer replaces. The old neighbour is pruned once this peer has accepted our `graft`. */
   replaces: string | undefined
   forged = 0

@@ -4,6 +4,7 @@ import { MINUTE_MS } from '../../core/base/units.ts'
 import { endpointOf } from '../frames.ts'
 import { DEGREE_MAX } from '../limits.ts'
 import type { ConnectionSettings } from '../settings.ts'
+import { type Cluster, clustersOf } from './clusters.ts'
 import { lowest, type Neighbour } from './neighbour.ts'
 import type { Member, Role, Shape, Slot } from './types.ts'
 
@@ -41,6 +42,7 @@ export class Group {
   #ranking:
     | { readonly supernodes: readonly string[]; readonly ranks: ReadonlyMap<string, number> }
     | undefined
+  #clustering: { readonly key: string; readonly clusters: ReadonlyMap<string, Cluster> } | undefined
 
   private constructor(members: readonly Member[]) {
     this.members = members
@@ -60,6 +62,19 @@ export class Group {
     const fraction = (this.#ranks(supernodes).get(peer) ?? Number.POSITIVE_INFINITY) / this.members.length
     if (fraction < SUPER_FRACTION) return 'super'
     return fraction < SUPER_FRACTION + HUB_FRACTION ? 'hub' : 'leaf'
+  }
+
+  /** Returns the latency cluster of each member. In a star, supernodes serve the whole overlay, so they are not eligible as hubs. */
+  clusters(settings: ConnectionSettings, isStar: boolean): ReadonlyMap<string, Cluster> {
+    const { clusterDiameterMs, clusterSizeMin, hubsMin, hubsMax, supernodes } = settings
+    const key = [isStar, clusterDiameterMs, clusterSizeMin, hubsMin, hubsMax, supernodes].join()
+    if (this.#clustering?.key !== key) {
+      const ranked = [...this.#ranks(supernodes).keys()].filter(
+        (peer) => !isStar || this.roleOf(peer, settings) !== 'super',
+      )
+      this.#clustering = { key, clusters: clustersOf(this.members, ranked, settings) }
+    }
+    return this.#clustering.clusters
   }
 
   isStable(nowMs: number): boolean {
@@ -87,6 +102,8 @@ export class Slots {
   self: Member
   shape: Shape = 'complete'
   home = Group.of(NO_MEMBERS)
+  /** The cluster of each member of the home group. Undefined while latency clusters are disabled. */
+  clusters: ReadonlyMap<string, Cluster> | undefined
 
   constructor(self: Member, settings: ConnectionSettings) {
     this.self = self
@@ -98,7 +115,22 @@ export class Slots {
   }
 
   roleIn(group: Group, peer: string): Role {
-    return this.shape === 'star' ? group.roleOf(peer, this.#settings) : 'leaf'
+    const role = this.shape === 'star' ? group.roleOf(peer, this.#settings) : 'leaf'
+    if (this.clusters === undefined || role === 'super') return role
+    return this.clusters.get(peer)?.hubs.some((hub) => hub.peer === peer) ? 'hub' : 'leaf'
+  }
+
+  get cluster(): Cluster | undefined {
+    return this.clusters?.get(this.self.peer)
+  }
+
+  /** The leaves that this peer serves over near links, as a percentage of those plus its free slots. A peer that accepts no more links is at 100. */
+  get loadPercent(): number {
+    const served = this.count(
+      ({ slot, member }) => slot === 'near' && this.roleIn(this.home, member.peer) === 'leaf',
+    )
+    const free = this.#capacity - this.count(({ member }) => member.isRelayPeer)
+    return free > 0 ? Math.round((100 * served) / (served + free)) : 100
   }
 
   get joined(): Neighbour[] {

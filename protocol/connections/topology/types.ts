@@ -1,7 +1,7 @@
 // The configuration, inputs and effects of the topology machine.
 
 import type { Random } from '../../core/base/machine-interface.ts'
-import type { TopologyMessage } from '../frames.ts'
+import type { Placement, TopologyMessage } from '../frames.ts'
 import type { ConnectionSettings } from '../settings.ts'
 
 export type Shape = 'complete' | 'regular' | 'star' | 'random'
@@ -24,6 +24,8 @@ export interface Member {
   /** False behind a NAT that most peers cannot traverse. */
   readonly isReachable: boolean
   readonly isServer: boolean
+  /** Written by the member itself, and only while it has latency clusters enabled. */
+  readonly placement?: Placement | undefined
 }
 
 export interface TopologyConfig {
@@ -70,5 +72,7 @@ export type TopologyEffect =
   | { readonly kind: 'release'; readonly peer: string }
   | { readonly kind: 'send'; readonly peer: string; readonly message: TopologyMessage }
   | { readonly kind: 'neighbour'; readonly peer: string; readonly isNeighbour: boolean }
+  /** Publish this placement in the home group's roster. */
+  | { readonly kind: 'place'; readonly placement: Placement | undefined }
   /** If `isWanted` is true, join a second group and report its roster with a `group` input. Otherwise, leave that group. */
   | { readonly kind: 'temporaryJoin'; readonly isWanted: boolean }

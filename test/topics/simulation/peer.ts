@@ -1,7 +1,7 @@
 // One simulated subscriber. It runs the real gossip and topology machines over a home connection with a send
 // queue.
 
-import { DEFAULTS } from '../../../protocol/connections/settings.ts'
+import { type ConnectionSettings, DEFAULTS } from '../../../protocol/connections/settings.ts'
 import { Topology } from '../../../protocol/connections/topology/machine.ts'
 import type { Member, TopologyEffect, TopologyInput } from '../../../protocol/connections/topology/types.ts'
 import { RECONNECT_BASE_MS, RECONNECT_MAX_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
@@ -25,6 +25,8 @@ export interface PeerTraits {
   /** Whether the peer announces messages but never sends them. */
   readonly isDropper: boolean
   readonly network: number
+  /** The location that the edge reports. By default, it follows from `place`. */
+  readonly cell?: number
 }
 
 /** The parts of the simulation that a peer uses. */
@@ -34,6 +36,10 @@ export interface PeerWorld {
   readonly peers: ReadonlyMap<string, SimPeer>
   readonly random: () => number
   readonly bytes: { bodies: number; other: number }
+  readonly settings: ConnectionSettings
+  /** Counts the links that peers tried to open, and the placements that they published. */
+  readonly upkeep: { links: number; placements: number }
+  described(peer: SimPeer): void
   canLink(a: SimPeer, b: SimPeer): boolean
   enterGroups(peer: SimPeer, count: number): void
   visit(peer: SimPeer): void
@@ -54,7 +60,7 @@ export class SimPeer implements RelayClient {
   readonly address: string
   readonly place: Position
   readonly traits: PeerTraits
-  readonly member: Member
+  member: Member
   readonly gossip: Gossip
   readonly topology: Topology
   readonly neighbours = new Map<string, SimPeer>()
@@ -88,7 +94,7 @@ export class SimPeer implements RelayClient {
     const square = cellOf(place.y * 0.3, place.x * 0.66)
     this.member = {
       peer: this.name,
-      cell: square,
+      cell: traits.cell ?? square,
       network,
       joinedAtMs,
       isRelayPeer: !isPhone,
@@ -96,7 +102,8 @@ export class SimPeer implements RelayClient {
       isServer: false,
     }
     this.gossip = new Gossip({ settings: GOSSIP_DEFAULTS, random })
-    this.topology = new Topology({ self: this.member, settings: DEFAULTS, random })
+    const roundTripOf = (peer: string) => 2 * oneWayMs(place, (world.peers.get(peer) as SimPeer).place)
+    this.topology = new Topology({ self: this.member, settings: world.settings, random, roundTripOf })
     this.#gossipAlarm = new WheelAlarm(wheel, () => this.dispatch({ kind: 'wake' }))
     this.#topologyAlarm = new WheelAlarm(wheel, () => this.dispatchTopology({ kind: 'wake' }))
     wheel.every(TOPIC_PING_MS, () => {
@@ -213,6 +220,11 @@ export class SimPeer implements RelayClient {
   #performTopology(effect: TopologyEffect): void {
     const world = this.#world
     if (effect.kind === 'temporaryJoin') return effect.isWanted ? world.visit(this) : undefined
+    if (effect.kind === 'place') {
+      this.member = { ...this.member, placement: effect.placement }
+      world.wheel.after(1, () => this.dispatchTopology({ kind: 'self', member: this.member }))
+      return world.described(this)
+    }
     const { peer } = effect
     const other = world.peers.get(peer) as SimPeer
     const wayMs = oneWayMs(this.place, other.place)
@@ -223,6 +235,7 @@ export class SimPeer implements RelayClient {
         const link = { kind: 'link', peer, state: isUp ? 'up' : 'failed', roundTripMs: 2 * wayMs } as const
         // A peer that accepts a neighbour request (a graft) already has the link. Opening a new link takes five round trips.
         if (this.topology.neighbours.includes(peer)) return
+        world.upkeep.links++
         return world.wheel.after(isUp ? 10 * wayMs : DEFAULTS.connectTimeoutMs, () =>
           this.dispatchTopology(link),
         )

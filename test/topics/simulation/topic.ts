@@ -1,6 +1,6 @@
 // A simulated topic: its subscribers, their groups, and a record of when each message reached each subscriber.
 
-import { DEFAULTS } from '../../../protocol/connections/settings.ts'
+import { type ConnectionSettings, DEFAULTS } from '../../../protocol/connections/settings.ts'
 import type { Member } from '../../../protocol/connections/topology/types.ts'
 import type { GossipEffect } from '../../../protocol/topics/gossip/types.ts'
 import { groupCount } from '../../../protocol/topics/groups.ts'
@@ -9,7 +9,7 @@ import type { RelaySettings } from '../../../protocol/topics/relay/limits.ts'
 import { oneWayMs, randomPosition } from '../../sim/latency.ts'
 import { Random } from '../../sim/random.ts'
 import type { ToyOptions } from '../toy-messages.ts'
-import { type PeerWorld, SimPeer } from './peer.ts'
+import { type PeerTraits, type PeerWorld, SimPeer } from './peer.ts'
 import { RelayTree } from './relay-tree.ts'
 import { TimeWheel } from './time-wheel.ts'
 
@@ -24,6 +24,9 @@ export interface TopicSetup {
   /** If false, subscribers have no direct links. */
   readonly hasLinks?: boolean
   readonly relay?: Partial<RelaySettings>
+  readonly connections?: Partial<ConnectionSettings>
+  /** Overrides the random traits of a subscriber. */
+  readonly traits?: (number: number) => Partial<PeerTraits>
 }
 
 interface Published {
@@ -50,6 +53,8 @@ export class SimTopic implements PeerWorld {
   readonly draws: Random
   readonly random = () => this.draws.unit()
   readonly bytes = { bodies: 0, other: 0 }
+  readonly settings: ConnectionSettings
+  readonly upkeep = { links: 0, placements: 0 }
   readonly #setup: TopicSetup
   readonly #groups = new Map<number, { residents: Set<SimPeer>; roster: readonly Member[] }>()
   readonly #homes = new Map<SimPeer, number>()
@@ -66,6 +71,7 @@ export class SimTopic implements PeerWorld {
   constructor(setup: TopicSetup) {
     const { size, seed, relay, hasLinks = true } = setup
     this.#setup = setup
+    this.settings = { ...DEFAULTS, ...setup.connections }
     this.draws = new Random(seed)
     this.relays = new RelayTree(this.wheel, relay)
     for (let i = 0; i < size; i++) {
@@ -95,6 +101,7 @@ export class SimTopic implements PeerWorld {
       isDropper,
       isPhone: draws.chance(phones),
       network: 1 + draws.below(NETWORKS),
+      ...this.#setup.traits?.(number),
     }
     const peer = new SimPeer(this, number, traits)
     this.peers.set(peer.name, peer)
@@ -195,6 +202,11 @@ export class SimTopic implements PeerWorld {
     this.#homes.set(peer, home)
     group.residents.add(peer)
     this.#changed.add(home)
+  }
+
+  described(peer: SimPeer): void {
+    this.upkeep.placements++
+    this.#changed.add(this.#homes.get(peer) as number)
   }
 
   visit(peer: SimPeer): void {

@@ -1,0 +1,33 @@
+// Latency clusters among real subscribers, which measure their links and exchange placements through a real edge.
+
+import { expect, it, onTestFinished } from 'vitest'
+import { configure } from '../../client/connections/index.ts'
+import type { FeatureStatus } from '../../client/core/base/types.ts'
+import { connect } from '../../client/node.ts'
+import { openTopic } from '../../client/topics/index.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+
+it('five subscribers agree on one cluster and its two hubs', {
+  tags: ['slow'],
+  timeout: 180_000,
+}, async () => {
+  const edge = await LocalEdge.start()
+  onTestFinished(() => edge.stop())
+  const clients = await Promise.all(
+    Array.from({ length: 5 }, () => connect(edge.url, { iceServers: [], webrtc: false })),
+  )
+  for (const waypost of clients) {
+    onTestFinished(() => waypost.close())
+    // A busy test machine adds to the measured round trips, so the diameter is generous.
+    await configure(waypost, { clusters: 'on', clusterDiameterMs: 1_000 })
+    await openTopic(waypost, 'news')
+  }
+  const overlays = () =>
+    clients.map((each) => (each.status().report as FeatureStatus).connections?.overlays[0])
+  await expect
+    .poll(() => overlays().map((each) => each?.cluster?.members.length), { timeout: 150_000 })
+    .toEqual([5, 5, 5, 5, 5])
+  const hubs = clients.filter((_, i) => overlays()[i]?.role === 'hub').map(({ id }) => id)
+  expect(hubs).toHaveLength(2)
+  for (const overlay of overlays()) expect(overlay?.cluster?.hubs.toSorted()).toEqual(hubs.toSorted())
+})
