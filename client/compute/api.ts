@@ -17,6 +17,11 @@ export interface ComputeOptions extends CallOptions {
   readonly worker?: () => Worker | NodeWorker
   /** The maximum number of workers, which are started on demand. Default: half of the CPU cores. */
   readonly workers?: number
+  /**
+   * Makes groups of more than 16 peers average first among peers with short round trips. This helps when the peers are at a few sites of
+   * equal size, and can be slower otherwise. All peers should set it. Default: false.
+   */
+  readonly clusters?: boolean
 }
 
 export interface Compute extends Handle {

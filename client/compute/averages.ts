@@ -19,13 +19,14 @@ export class Averages {
   /** The calls in progress, keyed by tag. */
   readonly #calls = new Map<string, PromiseWithResolvers<Vector> & { readonly name: string }>()
 
-  constructor(host: FeatureHost, peers: Peers, listeners: Resource<ComputeEvents>) {
+  constructor(host: FeatureHost, peers: Peers, listeners: Resource<ComputeEvents>, clusters: boolean) {
     this.#host = host
     this.#peers = peers
     this.#listeners = listeners
     const machine = new Averaging({
       self: peers.self,
       random: Math.random,
+      clusters,
       linkTo: (peer) => peers.linkTo(peer),
       progressAtMs: () => peers.progressAtMs,
     })

@@ -42,18 +42,19 @@ export async function openCompute<Presence extends object>(
   options: ComputeOptions = {},
 ): Promise<Compute> {
   const access = accessOf(room, 'openCompute')
-  checkOptions('openCompute', options, ['worker', 'workers', 'timeoutMs', 'signal'])
+  checkOptions('openCompute', options, ['worker', 'workers', 'clusters', 'timeoutMs', 'signal'])
   const cores = globalThis.navigator?.hardwareConcurrency ?? 2
-  const { worker, workers = Math.min(WORKERS_MAX, Math.ceil(cores / 2)) } = options
+  const { worker, workers = Math.min(WORKERS_MAX, Math.ceil(cores / 2)), clusters = false } = options
   if (worker !== undefined && typeof worker !== 'function')
     throw new TypeError('openCompute: worker must be a function, as in { worker: () => new Worker(…) }')
   checkCount('openCompute: workers', workers, WORKERS_MAX)
+  if (typeof clusters !== 'boolean') throw new TypeError('openCompute: clusters must be true or false')
   const host = hostOf(access.waypost, 'compute')
   const create = async (resource: Resource<ComputeEvents>) => {
     const peers = new Peers(host, access, worker === undefined ? 0 : workers)
     resource.onEnd = () => peers.close()
     yieldToChat(access.waypost, peers.closed)
-    const averages = new Averages(host, peers, resource)
+    const averages = new Averages(host, peers, resource, clusters)
     const jobs = new Jobs(host, peers, resource)
     const checkpoints = new Checkpoints(host, peers, access.waypost)
     if (worker !== undefined) new WorkerPool(peers, worker, workers)
@@ -66,7 +67,7 @@ export async function openCompute<Presence extends object>(
     key: room.name,
     events: ['round', 'peers', 'mismatch'],
     limits: options,
-    settings: { worker, workers: options.workers },
+    settings: { worker, workers: options.workers, clusters: options.clusters },
     parent: room,
     create,
     api: ({ resource, peers, averages, jobs, checkpoints }, handle) => {

@@ -94,9 +94,7 @@ export interface OverlayStatus {
   readonly isRelayPeer: boolean
   readonly neighbours: number
   /** The peer ids in this client's latency cluster, and the mean load of its hubs. Undefined if the client is in no cluster. */
-  readonly cluster:
-    | { readonly members: readonly string[]; readonly hubs: readonly string[]; readonly loadPercent: number }
-    | undefined
+  readonly cluster: Readonly<{ members: string[]; hubs: string[]; loadPercent: number }> | undefined
 }
 
 export interface ConnectionsStatus {

@@ -12,11 +12,7 @@ export function clusterByRoundTrip<Item>(
   diameterMs: number,
 ): Item[][] {
   // Each cluster holds its distances to all clusters, indexed by the position of their first item.
-  let clusters = items.map((item, index) => ({
-    index,
-    items: [item],
-    ms: items.map((other) => roundTripMs(item, other)),
-  }))
+  let clusters = items.map((a, index) => ({ index, items: [a], ms: items.map((b) => roundTripMs(a, b)) }))
   type Merging = (typeof clusters)[number]
   const between = (a: Merging, b: Merging) => a.ms[b.index] as number
   for (;;) {

@@ -99,6 +99,7 @@ it('explains how to fix invalid arguments', async () => {
   const failures: [() => Promise<unknown>, string][] = [
     [() => openCompute(clients[0] as never), 'must be a room'],
     [() => openCompute(rooms[0]!, { workers: 3 }), 'is already open with'],
+    [() => openCompute(rooms[0]!, { clusters: 'on' as never }), 'must be true or false'],
     [() => openCompute(rooms[0]!, { worker: {} as never }), 'worker must be a function'],
     [() => compute.average([1, Number.NaN]), 'vector[1] is NaN'],
     [() => compute.average(new Float64Array(1) as never), 'must be a Float32Array'],

@@ -12,6 +12,9 @@ import type { ConnectionSettings } from '../settings.ts'
 import { estimateMs } from './coordinates.ts'
 import type { Member } from './types.ts'
 
+/** Only the oldest members up to this number are clustered, because the work grows with the cube. Honest groups are rarely larger. */
+const CLUSTERED_MAX = 160
+
 export type Placed = Member & { readonly placement: Placement }
 
 export interface Cluster {
@@ -35,10 +38,10 @@ export function clustersOf(
   // Sorting makes all members break ties in the same way, whatever the order of their rosters.
   const placed = all
     .filter((member): member is Placed => member.placement !== undefined)
-    .sort((a, b) => (a.peer < b.peer ? -1 : 1))
+    .sort((a, b) => a.joinedAtMs - b.joinedAtMs || (a.peer < b.peer ? -1 : 1))
   const between = (a: Placed, b: Placed) => estimateMs(a.placement.coordinate, b.placement.coordinate)
   const clusters = new Map<string, Cluster>()
-  for (const members of clusterByRoundTrip(placed, between, clusterDiameterMs)) {
+  for (const members of clusterByRoundTrip(placed.slice(0, CLUSTERED_MAX), between, clusterDiameterMs)) {
     if (members.length < clusterSizeMin) continue
     const candidates = ranked
       .flatMap((peer) => members.find((member) => member.peer === peer) ?? [])
