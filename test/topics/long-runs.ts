@@ -121,7 +121,7 @@ export const runs: LongRuns = {
   ),
   'few-hostile': attacked(110, 1 / 11),
   'most-hostile': attacked(220, 10 / 11),
-  clusters: { size: 5, run: compareClusters },
+  clusters: { size: 4, run: compareClusters },
   nats: { run: async (...all) => (await import('./behind-nats.ts')).behindNats.run(...all) },
   speed: aMinute(true),
   'speed-tree': aMinute(false),

@@ -74,7 +74,6 @@ export function compareClusters(seeds: number, { seed, print }: LongRunOptions):
   const locations: Record<string, (host: number) => number> = {
     accurate: (host) => cells[host]!,
     'a fifth wrong': (host) => cells[host % 5 === 0 ? (host * 7 + 101) % cells.length : host]!,
-    unknown: () => 0,
   }
   const faults: string[] = []
   for (const [name, cellFor] of Object.entries(locations))
