@@ -1,10 +1,12 @@
 // `npx waypost doctor` diagnoses why peers cannot connect from this machine.
 
 import { hostOf } from '../client/core/host/feature-registry.ts'
+import { observeNat, stunServers } from '../client/core/webrtc/node-stun.ts'
 import { connect, type WaypostError } from '../client/index.ts'
+import type { NatType } from '../protocol/core/webrtc/paths/nat.ts'
 import { edgeUrl, isLocal, quotaFailure, readJson, tokenFor } from './admin-api.ts'
 import { CommandError } from './command-error.ts'
-import { type Credentials, type Nat, natKind, stunServers, tryTurn } from './stun.ts'
+import { type Credentials, tryTurn } from './turn.ts'
 
 /** A client's signatures include a timestamp, and the edge refuses them if that differs from its own clock by more than this. */
 const CLOCK_TOLERANCE_S = 60
@@ -61,10 +63,11 @@ async function findEdge(url: URL): Promise<URL> {
     : url
 }
 
-const NATS: Readonly<Record<Nat, string>> = {
-  none: 'is absent. Peers connect directly',
+const NATS: Readonly<Record<NatType, string>> = {
+  open: 'is absent. Peers connect directly',
   cone: 'lets peers through. They connect directly',
-  unknown: 'was found, but its type is unknown. Most types allow direct connections',
+  unknown:
+    'could not be identified, because fewer than two STUN servers answered. Most types allow direct connections',
   symmetric: 'is symmetric. Links to peers behind a strict NAT go through the relay, or TURN',
   'udp-blocked': 'or firewall blocks UDP. Links to other networks go through the relay',
 }
@@ -77,7 +80,7 @@ function clockState(offMs: number): string {
 async function natState(iceServers: Bootstrap['iceServers']): Promise<string> {
   const urls = iceServers.flatMap(({ urls }) => urls).filter((url) => url.startsWith('stun'))
   if (urls.length === 0) return 'is unknown. The edge names no STUN server in ICE_SERVERS'
-  return NATS[await natKind((await Promise.all(urls.map(stunServers))).flat())]
+  return NATS[(await observeNat(urls)).nat]
 }
 
 function say(what: string, text: string): void {

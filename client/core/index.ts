@@ -93,5 +93,6 @@ export {
 } from './webrtc/direct-path.ts'
 export { withCurrentRole } from './webrtc/dtls-role.ts'
 export type { IceServers } from './webrtc/ice-servers.ts'
+export { type NatObservation, observeNat } from './webrtc/node-stun.ts'
 
 // biome-ignore-end assist/source/organizeImports: see above

@@ -10,6 +10,8 @@ export interface NodeOptions extends ConnectOptions {
   readonly port?: number
   /** Asks the router to forward the TCP port until the client closes. `gateway` is the router's IPv4 address. Default: false. */
   readonly portMapping?: boolean | { readonly gateway: string }
+  /** Set to false to announce no predicted ports behind a symmetric NAT that assigns them in a regular pattern. Default: true. */
+  readonly portPrediction?: boolean
   /** Set to false to open no TCP port. Default: true. */
   readonly tcp?: boolean
   /** Set to false to reach browsers only through the relay. Default: true if `node-datachannel` is installed. */
@@ -28,6 +30,8 @@ export interface NodeStatus {
   readonly addresses: readonly string[]
   /** The state of the port mapping, or undefined if `portMapping` is off. */
   readonly mapping: MappingStatus | undefined
+  /** The step between the ports that a symmetric NAT assigns, such as 1. Undefined unless such a pattern has been detected. */
+  readonly portStep: number | undefined
   /** The open direct connections. */
   readonly connections: readonly { readonly peer: PeerId; readonly transport: Transport }[]
 }

@@ -7,6 +7,7 @@ import { type Abilities, transportsBetween } from '../../protocol/node/transport
 import type { Connector, DirectPathListener, FeatureHost, IceServers } from '../core/index.ts'
 import type { NodeOptions, NodeStatus } from './api.ts'
 import { interfaceHosts, PublicHost } from './local-addresses.ts'
+import { NatProbe } from './nat-probe.ts'
 import { NodePath } from './node-path.ts'
 import { PortMapping } from './port-mapping.ts'
 import { loadRtcLibrary, type RtcLibrary } from './rtc-connection.ts'
@@ -23,6 +24,7 @@ export class NodeConnector implements Connector {
   /** The addresses at which a finder has already reached peers, by connection id. */
   readonly dialled = new Map<string, Address>()
   readonly paths = new Set<NodePath>()
+  readonly natProbe = new NatProbe()
   listener: TcpListener | undefined
   rtcLibrary: RtcLibrary | undefined
   #mapping: PortMapping | undefined
@@ -77,6 +79,7 @@ export class NodeConnector implements Connector {
       port: this.listener?.port,
       addresses: this.addresses.map(addressText),
       mapping: this.#mapping?.status,
+      portStep: this.natProbe.portStep,
       connections: [...this.paths].flatMap(({ listener, transport }) =>
         transport ? [{ peer: listener.endpoint.id, transport }] : [],
       ),
@@ -85,6 +88,10 @@ export class NodeConnector implements Connector {
 
   accepts(offer: string): boolean {
     return transportsBetween(this.abilities, abilitiesIn(offer))[0] !== 'relay'
+  }
+
+  detectNat(stunUrls: readonly string[]) {
+    return this.natProbe.detect(stunUrls)
   }
 
   create(id: number, servers: IceServers, listener: DirectPathListener): NodePath {

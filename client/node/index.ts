@@ -26,7 +26,7 @@ declare module '../core/index.ts' {
   }
 }
 
-const OWN_OPTIONS = ['directory', 'port', 'portMapping', 'tcp', 'webrtc']
+const OWN_OPTIONS = ['directory', 'port', 'portMapping', 'portPrediction', 'tcp', 'webrtc']
 
 const connectors = new WeakMap<Waypost, NodeConnector>()
 
@@ -41,7 +41,7 @@ const connectors = new WeakMap<Waypost, NodeConnector>()
  */
 export async function connect(edge: string | readonly string[], options: NodeOptions = {}): Promise<Waypost> {
   checkConnect(edge, options)
-  const { directory, identity, port, portMapping, tcp, webrtc, ...shared } = options
+  const { directory, identity, port, portMapping, portPrediction, tcp, webrtc, ...shared } = options
   const choice = typeof identity === 'string' ? { name: identity } : identity
   const persistent = choice && { identity: { ...choice, ...(directory !== undefined && { directory }) } }
   const waypost = await connectClient(edge, { ...shared, ...persistent } as ConnectOptions)
@@ -89,7 +89,7 @@ function checkConnect(edge: string | readonly string[], options: NodeOptions): v
     throw new TypeError('connect: in Node, the edge must be an absolute URL, such as http://localhost:8787')
   checkOptions('connect', options, [...CONNECT_OPTIONS, ...OWN_OPTIONS])
   const { port = 0, portMapping = false, tcp = true, relayOnly } = options
-  for (const name of ['tcp', 'webrtc'] as const)
+  for (const name of ['portPrediction', 'tcp', 'webrtc'] as const)
     if (typeof (options[name] ?? true) !== 'boolean')
       throw new TypeError(`connect: ${name} must be a boolean`)
   if (!Number.isInteger(port) || port < 0 || port > 65_535)

@@ -7,12 +7,15 @@ import type { Binding } from '../../protocol/core/session/handshake/channel-bind
 import type { Role } from '../../protocol/core/session/handshake/session.ts'
 import { fingerprintOf } from '../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
 import type { NegotiationInput } from '../../protocol/core/webrtc/negotiation/machine.ts'
+import { stunUrls } from '../../protocol/core/webrtc/paths/nat.ts'
 import type { Address } from '../../protocol/node/addresses.ts'
 import { abilitiesIn, tcpDescriptionIn, tcpLine } from '../../protocol/node/addresses.ts'
 import { type Abilities, type Transport, transportsBetween } from '../../protocol/node/transports.ts'
 import { bothEnds, type DirectPath, type DirectPathListener, type IceServers } from '../core/index.ts'
+import type { NodeOptions } from './api.ts'
 import type { FrameSocket } from './frame-socket.ts'
 import type { PublicHost } from './local-addresses.ts'
+import type { NatProbe } from './nat-probe.ts'
 import { RtcConnection, type RtcLibrary } from './rtc-connection.ts'
 import { TcpAttempt } from './tcp-attempt.ts'
 import type { TcpListener } from './tcp-listener.ts'
@@ -30,6 +33,8 @@ export interface PathOwner {
   readonly listener: TcpListener | undefined
   readonly rtcLibrary: RtcLibrary | undefined
   readonly publicHost: PublicHost
+  readonly natProbe: NatProbe
+  readonly options: NodeOptions
   readonly addresses: readonly Address[]
   readonly dialled: ReadonlyMap<string, Address>
   readonly paths: Set<NodePath>
@@ -50,6 +55,8 @@ export class NodePath implements DirectPath {
   #ownSdp = ''
   #peerSdp = ''
   #isStarted = false
+  #isOfferer = false
+  #hasPredicted = false
   #work: Promise<void> = Promise.resolve()
   #fallback: ReturnType<typeof setTimeout> | undefined
   #isClosed = false
@@ -89,8 +96,9 @@ export class NodePath implements DirectPath {
       this.#peerSdp = sdp
       const order = transportsBetween(this.#owner.abilities, abilitiesIn(sdp))
       const hasWebRtc = order.includes('webrtc')
-      const fallBack = () => {
-        if (this.transport !== undefined) return
+      const fallBack = async () => {
+        if (hasWebRtc) await this.#predictPorts()
+        if (this.transport !== undefined || this.#isClosed) return
         if (hasWebRtc) this.#rtc?.accept('answer', sdp)
         else this.giveUp()
       }
@@ -101,7 +109,10 @@ export class NodePath implements DirectPath {
   }
 
   addCandidates(candidates: readonly string[]): void {
-    this.#do(() => this.#rtc?.addCandidates(candidates))
+    this.#do(async () => {
+      if (!this.#isOfferer) await this.#predictPorts()
+      this.#rtc?.addCandidates(candidates)
+    })
   }
 
   readFingerprints(): boolean {
@@ -135,6 +146,7 @@ export class NodePath implements DirectPath {
     const order = transportsBetween(abilities, peer)
     const [hasTcp, hasWebRtc] = [order.includes('tcp'), order.includes('webrtc')]
     this.#isStarted = true
+    this.#isOfferer = isOfferer
     this.#do(() => Promise.all([hasTcp && publicHost.refresh(), hasWebRtc && this.#servers.ready('link')]))
     this.#do(() => {
       if (hasWebRtc && rtcLibrary) this.#rtc = this.#makeRtc(rtcLibrary)
@@ -153,6 +165,18 @@ export class NodePath implements DirectPath {
   #describe(as: 'offer' | 'answer', round: number): void {
     this.#ownSdp = (this.#rtc?.describe(as) ?? '') + (this.#tcp ? tcpLine(this.#tcp.own) : '')
     this.#input({ kind: 'described', connection: this.#id, as, round, sdp: this.#ownSdp })
+  }
+
+  /**
+   * Announces the ports that our NAT will probably assign next. This happens as late as possible, just before our connectivity checks open
+   * those ports. The offerer's checks start when it applies the answer, and the answerer's when the first candidates arrive.
+   */
+  async #predictPorts(): Promise<void> {
+    const { natProbe, options } = this.#owner
+    if (this.#hasPredicted || !this.#rtc || this.transport || options.portPrediction === false) return
+    this.#hasPredicted = true
+    for (const candidate of await natProbe.predict(stunUrls(this.#servers.forLinks()), this.#isOfferer))
+      this.#input({ kind: 'candidate', connection: this.#id, candidate })
   }
 
   #startTcp(): void {

@@ -1,15 +1,22 @@
 // A WebRTC connection with the three data channels of a link, built on node-datachannel. This uses the library's native API,
 // because its browser polyfill (as of 0.33.4) cannot change ICE servers and makes an offer as soon as a channel exists.
 
+import { SocketAddress } from 'node:net'
 import type { DataChannel, IceServer as NativeServer, PeerConnection } from 'node-datachannel'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import type { ChannelName } from '../../protocol/core/link/machine.ts'
 import { DATAGRAM_QUEUE_BYTES_MAX, UNSENT_BYTES_MAX } from '../../protocol/node/limits.ts'
+import { PREDICTED_PORTS } from '../../protocol/node/port-prediction.ts'
 import { DATA_CHANNELS } from '../core/index.ts'
 import { mayDial } from './local-addresses.ts'
 
 /** Maximum number of ICE candidates accepted from a peer in one attempt. The rest are ignored. */
 const CANDIDATES_MAX = 32
+/**
+ * Maximum number of those candidates at one IP address, which we cannot verify to be the peer's. It leaves room for the predicted ports and
+ * a few ordinary ones, so that a peer cannot use predictions to aim more checks at someone else.
+ */
+const CANDIDATES_PER_HOST_MAX = PREDICTED_PORTS + 4
 
 export type RtcLibrary = typeof PeerConnection
 
@@ -36,7 +43,8 @@ export class RtcConnection {
    * could start before the offerer knows the peer's fingerprint.
    */
   #ownCandidates: string[] = []
-  readonly #peerCandidates = new Set<string>()
+  /** The peer's candidates, each with its IP address. */
+  readonly #peerCandidates = new Map<string, string>()
   #mid: string | undefined
   #state: 'connecting' | 'open' | 'closed' = 'connecting'
 
@@ -79,7 +87,7 @@ export class RtcConnection {
     this.addCandidates([...sdp.matchAll(/^a=(candidate:.*)/gm)].map(([, candidate = '']) => candidate))
     this.#pc.setRemoteDescription(sdp.replace(CANDIDATE_LINES, ''), as)
     this.#mid = /^a=mid:(.*)/m.exec(sdp)?.[1] ?? '0'
-    for (const candidate of this.#peerCandidates) this.#addCandidate(candidate)
+    for (const candidate of this.#peerCandidates.keys()) this.#addCandidate(candidate)
     this.#sendCandidates()
   }
 
@@ -92,7 +100,10 @@ export class RtcConnection {
       const [, host = '', port] = /^candidate:\S+ \d+ udp \d+ (\S+) (\d{1,5}) typ /i.exec(candidate) ?? []
       const isUseless = !mayDial({ host, port: Number(port) }) || this.#peerCandidates.has(candidate)
       if (isUseless || this.#peerCandidates.size === CANDIDATES_MAX) continue
-      this.#peerCandidates.add(candidate)
+      const address = canonicalHost(host)
+      const atAddress = [...this.#peerCandidates.values()].filter((each) => each === address)
+      if (atAddress.length === CANDIDATES_PER_HOST_MAX) continue
+      this.#peerCandidates.set(candidate, address)
       this.#addCandidate(candidate)
     }
   }
@@ -154,6 +165,12 @@ export class RtcConnection {
     if (this.#mid === undefined) return
     for (const candidate of this.#ownCandidates.splice(0)) this.#listener.candidate(candidate)
   }
+}
+
+/** An IP address has many spellings in IPv6 notation, which must all count as one address. */
+function canonicalHost(host: string): string {
+  const { address } = new SocketAddress({ address: host, family: host.includes(':') ? 'ipv6' : 'ipv4' })
+  return address.replace(/^::ffff:(?=\d+\.)/, '')
 }
 
 /** The library reaches STUN and TURN servers by UDP only. */

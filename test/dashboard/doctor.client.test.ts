@@ -1,8 +1,8 @@
 // Tests which STUN servers the doctor queries, and how it formats its report.
 
 import { describe, expect, it } from 'vitest'
-import { stunUrls } from '../../client/core/webrtc/local-network.ts'
 import { reportOf, shortAddress, verdictOf } from '../../dashboard/doctor/finding.ts'
+import { stunUrls } from '../../protocol/core/webrtc/paths/nat.ts'
 
 describe('doctor: STUN servers', () => {
   it('queries each STUN server and each UDP TURN server once', () => {

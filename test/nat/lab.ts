@@ -1,30 +1,27 @@
-// Runs real browsers behind emulated NATs, with an edge that they can all reach. The environment variable NAT_LAB points to the emulator's
-// folder. The emulator needs root and a kernel with network namespaces.
+// Runs real browsers behind emulated NATs, with an edge that they can all reach. The emulator is in the folder `emulator`, and README.md
+// lists what it needs.
 
-import { type ChildProcess, execFile, spawn } from 'node:child_process'
-import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { type ChildProcess, execFile, spawn, spawnSync } from 'node:child_process'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { type BrowserContext, chromium, type Page } from 'playwright-core'
+import { findBrowser } from '../../scripts/find-browser.mjs'
 import { root } from '../../scripts/paths.ts'
 import { pageSdk } from '../support/browser.ts'
 
-const LAB = process.env.NAT_LAB ?? ''
-/** Labs with different names can run at the same time. */
-const NAME = process.env.NATLAB ?? 'waypostnat'
+const EMULATOR = join(import.meta.dirname, 'emulator')
+const NATLAB = join(EMULATOR, 'natlab')
 const SERVER = '198.51.100.10'
 const EDGE = `http://${SERVER}:8787`
 const PAGES = `http://${SERVER}:8788`
-/** It takes two STUN servers to tell the types of NAT apart. */
-const STUN = ['stun:198.51.100.20:3478', 'stun:198.51.100.21:3478']
 const EDGE_START_MS_MAX = 90_000
 // These settings are for local runs only. No deployment uses them.
 const VARS = {
   PASS_SECRET: 'a-secret-of-no-deployment-used-in-tests-only',
   PROOF_OF_WORK_BITS: '4',
-  ICE_SERVERS: JSON.stringify([{ urls: STUN }]),
 }
 
 const PAGE_SERVER = `
@@ -40,20 +37,47 @@ createServer((request, response) => {
 
 export const edge = EDGE
 
-/** Describes the missing prerequisite, or returns undefined if the lab can run. */
-export function missing(): string | undefined {
-  if (!existsSync(join(LAB, 'natlab'))) return 'NAT_LAB does not point to the folder of a NAT emulator'
-  if (!existsSync(join(LAB, 'node_modules'))) return 'the NAT emulator is not installed; see its README'
-  if (process.getuid?.() !== 0) return 'the NAT emulator needs root'
+/** The programs that the emulator runs, and the Debian packages that contain them. */
+const PACKAGES = {
+  ip: 'iproute2',
+  sysctl: 'procps',
+  nft: 'nftables',
+  conntrack: 'conntrack',
+  iptables: 'iptables',
+  turnserver: 'coturn',
+  openssl: 'openssl',
+  python3: 'python3',
+}
+
+/** Tries the kernel features that the emulator uses, in a namespace that disappears when the command ends. */
+const KERNEL_CHECK = `ip link add veth0 type veth peer name veth1 && ip link add br0 type bridge &&
+  nft 'table ip check { chain out { type nat hook postrouting priority 100; masquerade; }; }'`
+
+export const isInstalled = (program: string) => spawnSync('sh', ['-c', `command -v ${program}`]).status === 0
+
+/** Describes what this machine lacks, or resolves to undefined if the lab can run. */
+export async function missing(): Promise<string | undefined> {
+  if (process.platform !== 'linux') return 'the NAT emulator needs Linux'
+  if (process.getuid?.() !== 0) return 'the NAT emulator needs root, because it creates network namespaces'
+  const absent = Object.entries(PACKAGES).filter(([program]) => !isInstalled(program))
+  if (absent.length > 0)
+    return (
+      `the NAT emulator needs ${absent.map(([program]) => program).join(', ')}. ` +
+      `On Debian and Ubuntu, run: apt-get install ${absent.map(([, name]) => name).join(' ')}`
+    )
+  const { status, stderr, error } = spawnSync('unshare', ['--net', 'sh', '-c', KERNEL_CHECK])
+  if (status !== 0)
+    return `the NAT emulator needs network namespaces, veth, bridges and nftables NAT, which a container has only if it is privileged: ${String(error ?? stderr).trim()}`
+  if ((await findBrowser()) === undefined) return 'the NAT runs need Chromium, which `npm test` installs'
   return undefined
 }
 
 /** Returns the command prefix that runs a program in the network namespace of a client, a NAT (`NAME-gw`) or the server (`srv`). */
-export const within = (name: string) => ['ip', 'netns', 'exec', `${NAME}-${name}`]
+export const within = (name: string) => [NATLAB, 'exec', name]
 
+/** Runs a command of the emulator, and resolves to its output. */
 export async function natlab(...args: string[]): Promise<string> {
-  const env = { ...process.env, NATLAB: NAME }
-  const { stdout } = await promisify(execFile)(join(LAB, 'natlab'), args, { env })
+  const { stdout } = await promisify(execFile)(NATLAB, args)
   return stdout.trim()
 }
 
@@ -64,8 +88,8 @@ export class Lab {
 
   /** Each entry of `nats` has the form name=type, and creates a NAT with a client behind it. `vars` are additional edge settings. */
   static async up(nats: readonly string[], vars: Readonly<Record<string, string>>): Promise<Lab> {
-    const lab = new Lab()
     await natlab('up', ...nats)
+    const lab = new Lab()
     try {
       await lab.#serve({ ...VARS, ...vars })
     } catch (error) {
@@ -92,8 +116,13 @@ export class Lab {
   async page(client: string): Promise<Page> {
     const profile = mkdtempSync(join(this.#folder, 'profile-'))
     const context = await chromium.launchPersistentContext(profile, {
-      executablePath: join(LAB, 'chromium-in'),
-      env: { ...process.env, NATLAB_NS: `${NAME}-${client}`, TMPDIR: this.#folder } as Record<string, string>,
+      executablePath: join(EMULATOR, 'chromium-in'),
+      env: {
+        ...process.env,
+        NATLAB_CLIENT: client,
+        NATLAB_CHROMIUM: await findBrowser(),
+        TMPDIR: this.#folder,
+      } as Record<string, string>,
       args: [
         '--headless=new',
         '--no-sandbox',
@@ -143,9 +172,9 @@ export class Lab {
   }
 
   #inServer(...command: string[]): void {
-    const child = spawn(join(LAB, 'natlab'), ['exec', 'srv', ...command], {
+    const child = spawn(NATLAB, ['exec', 'srv', ...command], {
       cwd: root,
-      env: { ...process.env, NATLAB: NAME, CI: '1', WRANGLER_SEND_METRICS: 'false' },
+      env: { ...process.env, CI: '1', WRANGLER_SEND_METRICS: 'false' },
       stdio: 'ignore',
       detached: true,
     })

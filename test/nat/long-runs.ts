@@ -1,4 +1,4 @@
-// Tests links between real browsers behind emulated NATs. These runs need root, a kernel with network namespaces, and the NAT emulator.
+// Tests links between real browsers behind emulated NATs. README.md lists what these runs need.
 
 import type { LongRun, LongRuns } from '../support/long-run.ts'
 import { diagnoses } from './doctor.ts'
@@ -16,7 +16,7 @@ export const behind = (
   vars: Readonly<Record<string, string>> = {},
 ): LongRun => ({
   async run(_size, { print }) {
-    const lacking = missing()
+    const lacking = await missing()
     if (lacking !== undefined) return { faults: [`not run: ${lacking}`], counts: {} }
     const lab = await Lab.up(nats, vars)
     try {

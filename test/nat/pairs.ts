@@ -16,6 +16,16 @@ export const TYPES = [
 ] as const
 type Type = (typeof TYPES)[number]
 
+/** What `status().nat` must report behind each type of NAT. */
+export const DETECTED_AS: Readonly<Record<Type, string>> = {
+  public: 'open',
+  'full-cone': 'cone',
+  restricted: 'cone',
+  'port-restricted': 'cone',
+  symmetric: 'symmetric',
+  'udp-blocked': 'udp-blocked',
+}
+
 declare global {
   var here: {
     readonly waypost: Waypost
@@ -117,9 +127,12 @@ async function checkPair(a: Page, b: Page, typeA: Type, typeB: Type): Promise<[s
   const { talksAfterMs, verdict, verdictAfterMs } = await meet(a, b, room, expected ? undefined : 5_000)
   const cell = `${talksAfterMs} ms; ${verdict === undefined ? 'tries' : `${verdict} ${verdictAfterMs} ms`}`
   if (verdict !== expected) return [cell, `ended as ${verdict}, not as ${expected}`]
+  const nat = await (await a.waitForFunction(() => here.waypost.status().nat)).jsonValue()
+  // A browser hides its own address from the page, so having no NAT can look like a cone NAT.
+  if (nat !== DETECTED_AS[typeA] && !(typeA === 'public' && nat === 'cone'))
+    return [cell, `detected the first NAT as ${nat}`]
   // A client that knows that its UDP is blocked can refuse an offer without knowing anything about the peer.
   if (typeA === 'udp-blocked') {
-    await a.waitForFunction(() => here.waypost.status().nat === 'udp-blocked')
     if ((await checksWithNewcomer(a, b, room)) > 0)
       return [cell, 'attempted a direct connection to a new peer although UDP is blocked']
   }

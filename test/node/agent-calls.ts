@@ -1,11 +1,8 @@
 // The entry point of an agent, which is a child Node process that runs these functions at its parent's request. See agent.ts.
 
-import { randomBytes } from 'node:crypto'
 import { createSocket } from 'node:dgram'
-import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type DataChannel, PeerConnection } from 'node-datachannel'
-import { stunAttributes, stunMessage } from '../../cli/stun.ts'
 import type { Waypost } from '../../client/index.ts'
 import { connect, findPeers, type NodeOptions, nodeStatus } from '../../client/node.ts'
 import { installClock, jump } from '../support/jumping-clock.ts'
@@ -61,17 +58,17 @@ export const calls = {
   },
   close: () => waypost.close(),
 
-  /** Returns the public ports of several new UDP flows with consecutive local ports. */
-  async publicPorts(stun: string, flows: number) {
-    const ports: number[] = []
-    for (let i = 0; i < flows; i++) {
-      const socket = createSocket('udp4').bind(20_000 + i)
-      socket.send(stunMessage(1, randomBytes(12).toString('hex')), 3_478, stun)
-      const [answer] = await once(socket, 'message')
-      ports.push((stunAttributes(answer).get(0x20)?.readUInt16BE(2) ?? 0) ^ 0x2112)
-      socket.close()
-    }
-    return ports
+  /** Resolves to what the client has detected about its NAT. */
+  nat: async () => ({
+    type: await poll(() => waypost.status().nat, 10_000),
+    step: nodeStatus(waypost).portStep,
+  }),
+
+  /** Opens new UDP flows at a steady rate, as other devices in the network would. Each flow uses up one of the NAT's ports. */
+  makeNoise(host: string, flowsPerSecond: number) {
+    const socket = createSocket('udp4')
+    let flows = 0
+    setInterval(() => socket.send('noise', 10_000 + (flows++ % 50_000), host), 1_000 / flowsPerSecond)
   },
 
   async expectStream(room: string, bytes: number) {

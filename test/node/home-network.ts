@@ -1,5 +1,4 @@
-// An emulated home network, used to test port mapping against miniupnpd, port prediction, and peer discovery without internet
-// access.
+// An emulated home network, used to test port mapping against miniupnpd, and peer discovery without internet access.
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -8,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { LEASE_SECONDS } from '../../protocol/node/limits.ts'
-import { edge, type Lab, natlab, within } from '../nat/lab.ts'
+import { edge, isInstalled, type Lab, natlab, within } from '../nat/lab.ts'
 import { startAgent } from './agent.ts'
 
 type Print = (line: string) => void
@@ -17,9 +16,6 @@ type Print = (line: string) => void
 export const HOME_NATS = ['home=port-restricted', 'far=symmetric']
 
 const PORT = 4_000
-const FLOWS = 500
-/** Number of ports that a peer would dial on each side of the predicted port. */
-const PREDICTION_SPREAD = 5
 
 const ROUTER_TABLE = `table inet router {
   chain allowed { }
@@ -50,7 +46,9 @@ const PROTOCOLS = { pcp: undefined, 'nat-pmp': 'udp dport 5351 @th,64,8 2 drop',
 const nft = (command: string) => natlab('exec', 'home-gw', 'nft', command)
 
 export async function homeNetwork(lab: Lab, print: Print): Promise<string[]> {
-  return [...(await mapping(print)), ...(await prediction(print)), ...(await offline(lab, print))]
+  if (!isInstalled('miniupnpd'))
+    return ['not run: this run needs miniupnpd (on Debian: apt-get install miniupnpd)']
+  return [...(await mapping(print)), ...(await offline(lab, print))]
 }
 
 async function mapping(print: Print): Promise<string[]> {
@@ -88,22 +86,6 @@ async function mapping(print: Print): Promise<string[]> {
       faults.push(`mapping by ${protocol} did not work as expected`)
   }
   return faults
-}
-
-/**
- * Measures how often a NAT's next public port can be predicted from its previous two. The cone NAT preserves local ports, so it serves as a
- * control in which every prediction should succeed.
- */
-async function prediction(print: Print): Promise<string[]> {
-  const hits: number[] = []
-  for (const name of ['home', 'far']) {
-    using agent = startAgent(within(name))
-    const ports = await agent('publicPorts', '198.51.100.20', FLOWS + 2)
-    const errors = ports.slice(2).map((port, i) => Math.abs(port - 2 * (ports[i + 1] ?? 0) + (ports[i] ?? 0)))
-    hits.push(errors.filter((error) => error <= PREDICTION_SPREAD).length)
-  }
-  print(`predicted of ${FLOWS} ports: ${hits[0]} with a regular pattern, ${hits[1]} behind the symmetric NAT`)
-  return hits[0] === FLOWS ? [] : ['the prediction missed a regular pattern']
 }
 
 async function offline(lab: Lab, print: Print): Promise<string[]> {

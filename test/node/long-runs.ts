@@ -6,6 +6,7 @@ import { TYPES } from '../nat/pairs.ts'
 import type { LongRuns } from '../support/long-run.ts'
 import { HOME_NATS, homeNetwork } from './home-network.ts'
 import { nodePairs } from './nat-pairs.ts'
+import { PREDICTION_NATS, portPrediction } from './port-prediction.ts'
 import { speed } from './speed.ts'
 
 export const runs: LongRuns = {
@@ -13,6 +14,11 @@ export const runs: LongRuns = {
     TYPES.flatMap((type) => [`${type}-a=${type}`, `${type}-b=${type}`]),
     nodePairs,
   ),
+  prediction: {
+    size: 10,
+    run: (rounds, options) =>
+      behind(PREDICTION_NATS, (lab, print) => portPrediction(lab, print, rounds)).run(rounds, options),
+  },
   home: behind(HOME_NATS, homeNetwork),
   speed: { size: 100, run: speed },
 }

@@ -4,7 +4,7 @@
 import type { Page } from 'playwright-core'
 import type { Transport } from '../../client/node.ts'
 import { edge, type Lab, within } from '../nat/lab.ts'
-import { canBeDirect, enter, TYPES } from '../nat/pairs.ts'
+import { canBeDirect, DETECTED_AS, enter, TYPES } from '../nat/pairs.ts'
 import { type Agent, startAgent } from './agent.ts'
 
 type Type = (typeof TYPES)[number]
@@ -49,6 +49,7 @@ export async function nodePairs(lab: Lab, print: Print): Promise<string[]> {
   await Promise.all(
     [...agents.values()].map((each) => enterNode(each, crypto.randomUUID()).then(() => each('close'))),
   )
+  const detected = new Map<Type, string | undefined>()
   const faults = await play(print, {
     title: 'Node joins Node',
     expected: betweenNodes,
@@ -58,10 +59,15 @@ export async function nodePairs(lab: Lab, print: Print): Promise<string[]> {
       const outcome = await timed(joiner, waitMs, () =>
         enterNode(joiner, room).then(() => joiner('say', id, room)),
       )
+      detected.set(first, (await there('nat')).type)
       await Promise.all([there('close'), joiner('close')])
       return outcome
     },
   })
+  for (const [type, nat] of detected) {
+    print(`Node behind ${type} reports ${nat}`)
+    if (nat !== DETECTED_AS[type]) faults.push(`Node behind ${type} reports ${nat}`)
+  }
   const pages = new Map<Type, Page>()
   for (const type of TYPES) pages.set(type, await lab.page(`${type}-b`))
   for (const isNodeFirst of [true, false]) {

@@ -2,7 +2,6 @@
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { doctor, type Venue } from '../../cli/doctor.ts'
-import { natKind, stunServers } from '../../cli/stun.ts'
 import { createToken } from '../../client/token.ts'
 import { freePort, LocalEdge } from '../support/local-edge.ts'
 import { type Mapping, StunServer } from '../support/stun-server.ts'
@@ -82,20 +81,4 @@ it('the doctor explains how to start an edge if none is running locally', async 
     message: expect.stringContaining('No answer from http://localhost'),
     hint: expect.stringContaining('npx waypost dev'),
   })
-})
-
-it.each([
-  ['cone', [BEHIND_NAT, BEHIND_NAT]],
-  ['symmetric', [BEHIND_NAT, { ...BEHIND_NAT, port: 4001 }]],
-  ['none', [undefined, undefined]],
-  ['unknown', [BEHIND_NAT, 'silent']],
-  ['udp-blocked', ['silent', 'silent']],
-] as const)('natKind() recognizes %s from the responses of two STUN servers', async (kind, mappings) => {
-  const started = await Promise.all(mappings.map((mapping) => StunServer.start(mapping)))
-  try {
-    const addresses = await Promise.all(started.map(({ url }) => stunServers(url)))
-    expect(await natKind(addresses.flat(), 300)).toBe(kind)
-  } finally {
-    await Promise.all(started.map((server) => server.stop()))
-  }
 })

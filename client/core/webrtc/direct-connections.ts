@@ -32,7 +32,7 @@ export class DirectConnections {
   constructor(options: DirectOptions) {
     this.#options = options
     this.#servers = new IceServers(options)
-    this.#network = new LocalNetwork(options.edges, this.#servers)
+    this.#network = new LocalNetwork(options.edges, this.#servers, () => options.extensions().connector)
   }
 
   /** `polite` is true on exactly one side, which withdraws its offer if both sides make one at the same time. */

@@ -3,6 +3,7 @@
 
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/machine.ts'
+import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
 import type { Path } from '../base/path.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { IceServers } from './ice-servers.ts'
@@ -53,5 +54,7 @@ export interface Connector {
   readonly connectionsMax: number
   /** Returns false if this client supports none of the transports in the offer. */
   accepts(offer: string): boolean
+  /** Detects the type of NAT with these STUN servers. Only Node peers supply this, since a browser detects it with WebRTC. */
+  detectNat?(stunUrls: readonly string[]): Promise<NatType>
   create(id: number, servers: IceServers, listener: DirectPathListener): DirectPath
 }

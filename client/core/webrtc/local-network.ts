@@ -12,29 +12,19 @@ import {
   type Gathered,
   type NatType,
   natOf,
+  stunUrls,
 } from '../../../protocol/core/webrtc/paths/nat.ts'
 import { attemptKind, type Profile } from '../../../protocol/core/webrtc/paths/profile.ts'
 import { nowMs } from '../base/clock.ts'
 import { fetchFromEdge } from '../edge/edge-fetch.ts'
 import { type EdgeInfo, requestEdgeInfo } from '../edge/edge-info.ts'
 import type { Edges } from '../edge/edges.ts'
+import type { Connector } from './direct-path.ts'
 import type { IceServers } from './ice-servers.ts'
-
-/** Returns the servers that answer STUN over UDP, including TURN servers. */
-export function stunUrls(servers: readonly IceServer[]): string[] {
-  const found = new Set<string>()
-  for (const url of servers.flatMap(({ urls }) => urls)) {
-    const [, scheme, host, transport] = /^(stun|turn):([^?]+)(?:\?transport=(\w+))?$/.exec(url) ?? []
-    if (scheme !== undefined && host !== undefined && transport !== 'tcp')
-      found.add(`stun:${/:\d+$/.test(host) ? host : `${host}:3478`}`)
-  }
-  return [...found]
-}
 
 /** Queries STUN servers for our addresses. Rejects if the browser cannot create a connection. */
 export async function gather(servers: readonly IceServer[]): Promise<Gathered> {
-  // Query at most three servers, because a long list slows the browser down and two responses are enough.
-  const urls = stunUrls(servers).slice(0, 3)
+  const urls = stunUrls(servers)
   const candidates: Candidate[] = []
   let errors = 0
   const finished =
@@ -94,6 +84,7 @@ export class LocalNetwork {
   nat: NatType | undefined
   readonly #edges: Edges
   readonly #servers: IceServers
+  readonly #connector: () => Connector | undefined
   /** Undefined until the NAT of the current network is measured. */
   #known: { readonly nat: NatType; readonly info: EdgeInfo | undefined } | undefined
   #measurement: Measurement<void> | undefined
@@ -102,7 +93,8 @@ export class LocalNetwork {
   readonly #turnTimes = new Map<string, Measurement<number | undefined>>()
   readonly #reported = new Set<string>()
 
-  constructor(edges: Edges, servers: IceServers) {
+  constructor(edges: Edges, servers: IceServers, connector: () => Connector | undefined) {
+    this.#connector = connector
     this.#edges = edges
     this.#servers = servers
   }
@@ -110,11 +102,14 @@ export class LocalNetwork {
   /** The description of our network that we send to peers. Empty if this client never skips direct connection attempts. */
   get profile(): Profile {
     if (!this.#maySkip) return {}
-    if (this.#known === undefined) return this.#hasMoved ? {} : { site: this.#edges.current.info?.paths.site }
+    const isNode = this.#connector()?.detectNat && true
+    if (this.#known === undefined)
+      return this.#hasMoved ? {} : { site: this.#edges.current.info?.paths.site, isNode }
     const { nat, info } = this.#known
     // If UDP is blocked, our ICE candidates do not reveal our IP address. We then omit the ticket, because it would reveal our internet
     // provider.
-    return { nat, site: info?.paths.site, ticket: nat === 'udp-blocked' ? undefined : info?.attempts?.ticket }
+    const ticket = nat === 'udp-blocked' ? undefined : info?.attempts?.ticket
+    return { nat, site: info?.paths.site, ticket, isNode }
   }
 
   get rarelyWorkingKinds(): readonly string[] {
@@ -173,10 +168,14 @@ export class LocalNetwork {
   }
 
   async #probe() {
+    // An attempt may start before the edge has named its STUN servers. Measuring then would leave the NAT unknown until the result expires.
+    await this.#servers.requestEdgeInfo()
     const edge = this.#edges.current
     const isOutdated = this.#maySkip && (this.#hasMoved || this.nat !== undefined)
+    const servers = this.#servers.forLinks()
+    const detected = this.#connector()?.detectNat?.(stunUrls(servers)) ?? gather(servers).then(natOf)
     const [nat, info] = await Promise.all([
-      gather(this.#servers.forLinks()).then(natOf, () => 'unknown' as const),
+      detected.catch(() => 'unknown' as const),
       isOutdated
         ? requestEdgeInfo(edge).catch(edge.client.failures.reporter('locating this client'))
         : edge.info,

@@ -56,7 +56,7 @@ describe('GET /v1/bootstrap', () => {
     expect(body).toMatchObject({
       version: { software: VERSION, wire: WIRE_VERSION },
       network: 'default',
-      iceServers: [{ urls: 'stun:stun.cloudflare.com:3478' }],
+      iceServers: [{ urls: ['stun:stun.cloudflare.com:3478', 'stun:turn.cloudflare.com:3478'] }],
       relays: [{ url: 'https://edge.example' }],
       challenge: expect.stringMatching(/^[\w-]{43}$/),
       difficulty: 0,
@@ -92,7 +92,7 @@ describe('GET /v1/bootstrap', () => {
     })
     await deployedWith({ ICE_SERVERS: '' }, async () => {
       const [server] = (await ask('/v1/bootstrap')).body.iceServers
-      expect(server.urls).toMatch(/^stun:/)
+      expect(server.urls[0]).toMatch(/^stun:/)
     })
   })
 

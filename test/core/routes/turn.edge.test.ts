@@ -13,7 +13,7 @@ import { coturnServer, hmac, rankTurnServers } from '../../../workers/core/turn/
 import { passFor, type TestPass } from '../../support/passes.ts'
 import { deployedWith } from '../signaling-room/rooms.edge.ts'
 
-const STUN = { urls: 'stun:stun.cloudflare.com:3478' }
+const STUN = { urls: ['stun:stun.cloudflare.com:3478', 'stun:turn.cloudflare.com:3478'] }
 const COTURN = {
   TURN_URLS: 'turn:turn.example:3478, turns:turn.example:443?transport=tcp',
   TURN_SECRET: 'north',

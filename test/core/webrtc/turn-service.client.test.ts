@@ -94,7 +94,7 @@ describe('credentials from Cloudflare’s TURN service', () => {
     expect(body).toEqual({
       // The STUN server appears once, because the deployment lists it already.
       iceServers: [
-        { urls: 'stun:stun.cloudflare.com:3478' },
+        { urls: ['stun:stun.cloudflare.com:3478', 'stun:turn.cloudflare.com:3478'] },
         {
           urls: [
             'turn:turn.cloudflare.com:3478?transport=udp',

@@ -62,8 +62,8 @@ const rate = (description: string, perSecond: number) =>
 const allowed = (names: string) =>
   `must be ${names}, separated by commas, with ! before either all of them or none`
 
-/** Cloudflare's public STUN server. */
-const STUN_URL = 'stun:stun.cloudflare.com:3478'
+/** Two of Cloudflare's addresses that answer STUN without credentials. A client needs two to detect its type of NAT (decision 59). */
+const STUN_URLS = ['stun:stun.cloudflare.com:3478', 'stun:turn.cloudflare.com:3478']
 
 const NETWORKS = text<readonly string[]>(
   'Networks to serve in addition to `default`, separated by commas. `team-*` matches a prefix, and `*` allows any name',
@@ -89,8 +89,8 @@ export const SETTINGS = {
     (raw) => (raw === '' || isRegion(raw) ? raw : undefined),
   ),
   ICE_SERVERS: json<readonly IceServer[]>(
-    'STUN and TURN servers, as a JSON list of `{ urls, username?, credential? }`. STUN connects most peers directly, and the rest use the relay. Set `[]` for none',
-    { default: [{ urls: STUN_URL }], shown: `\`${STUN_URL}\`` },
+    'STUN and TURN servers, as a JSON list of `{ urls, username?, credential? }`. STUN connects most peers directly, and the rest use the relay. Detecting the NAT type takes two STUN servers. Set `[]` for none',
+    { default: [{ urls: STUN_URLS }], shown: STUN_URLS.map((url) => `\`${url}\``).join(', ') },
     'must be a list of { urls, username?, credential? }: stun: addresses, or turn: with a username and a credential',
     parseNamedIceServers,
   ),

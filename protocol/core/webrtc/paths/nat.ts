@@ -5,6 +5,8 @@
 // different ports, the NAT is symmetric: each connection gets a new port that the peer cannot predict. Browsers remove duplicate
 // candidates, so if both servers responded and there is only one candidate, both must have seen the same port.
 
+import type { IceServer } from '../../edge/bootstrap.ts'
+
 /** A web page cannot distinguish between the kinds of cone NAT. The type is `unknown` if fewer than two STUN servers answered. */
 export const NAT_TYPES = ['open', 'cone', 'symmetric', 'udp-blocked', 'unknown'] as const
 export type NatType = (typeof NAT_TYPES)[number]
@@ -24,6 +26,20 @@ export interface Gathered {
   readonly errors: number
   /** How many STUN servers were asked. */
   readonly servers: number
+}
+
+/**
+ * Returns the servers to ask for our address: those that answer STUN over UDP, including TURN servers. There are at most three, because a
+ * long list slows the browser down and two responses are enough.
+ */
+export function stunUrls(servers: readonly IceServer[]): string[] {
+  const found = new Set<string>()
+  for (const url of servers.flatMap(({ urls }) => urls)) {
+    const [, scheme, host, transport] = /^(stun|turn):([^?]+)(?:\?transport=(\w+))?$/.exec(url) ?? []
+    if (scheme !== undefined && host !== undefined && transport !== 'tcp')
+      found.add(`stun:${/:\d+$/.test(host) ? host : `${host}:3478`}`)
+  }
+  return [...found].slice(0, 3)
 }
 
 const GLOBAL_IPV6 = /^[23][\da-f]{3}:/i

@@ -48,6 +48,8 @@ export interface Profile {
   readonly site?: string | undefined
   /** Identifies the sender's network provider, and is signed by the edge. It is needed to report the attempt's outcome. */
   readonly ticket?: string | undefined
+  /** True for a Node peer, which can get through NATs that stop a browser, by TCP or by predicting ports. */
+  readonly isNode?: true | undefined
   /** Set if the sender skips the current attempt. */
   readonly skip?: SkipReason | undefined
   readonly turnScores?: PerServer | undefined
@@ -62,13 +64,14 @@ export function encodeProfile(profile: Profile): Uint8Array {
 export function decodeProfile(signal: Uint8Array): Profile | undefined {
   if (signal.length > PROFILE_BYTES_MAX) return undefined
   try {
-    const { nat, site, ticket, skip, turnScores, turnMs } = JSON.parse(
+    const { nat, site, ticket, isNode, skip, turnScores, turnMs } = JSON.parse(
       new TextDecoder().decode(signal.subarray(1)),
     )
     return {
       nat: isNatType(nat) ? nat : undefined,
       site: typeof site === 'string' ? site : undefined,
       ticket: typeof ticket === 'string' ? ticket : undefined,
+      isNode: isNode === true || undefined,
       skip: SKIP_REASONS.find((reason) => reason === skip),
       turnScores: perServer(turnScores),
       turnMs: perServer(turnMs),
@@ -90,11 +93,11 @@ function areApart(own: Profile, peer: Profile): boolean {
 
 /**
  * Classifies a connection attempt by both NAT types and the peer's network provider, in the format that the edge uses for its statistics.
- * Returns undefined if the outcome is predictable, or if the attempt cannot be classified.
+ * Returns undefined if the outcome is predictable, or if the attempt cannot be classified. The statistics describe only browsers.
  */
 export function attemptKind(own: Profile, peer: Profile): string | undefined {
   if (!areApart(own, peer) || !own.nat || !peer.nat || !own.ticket || !peer.ticket) return undefined
-  if (outlookOf(own.nat, peer.nat) !== 'uncertain') return undefined
+  if (own.isNode || peer.isNode || outlookOf(own.nat, peer.nat) !== 'uncertain') return undefined
   return `${own.nat} ${Number.parseInt(peer.ticket, 10)} ${peer.nat}`
 }
 
@@ -107,7 +110,7 @@ export function skipReason(
   peer: Profile,
   rarelyWorking: readonly string[],
 ): SkipReason | undefined {
-  if (!areApart(own, peer)) return undefined
+  if (!areApart(own, peer) || (own.isNode && peer.isNode)) return undefined
   const outlook = outlookOf(own.nat ?? 'unknown', peer.nat ?? 'unknown')
   if (outlook !== 'direct' && outlook !== 'uncertain') return outlook
   return rarelyWorking.some((kind) => kind === attemptKind(own, peer)) ? 'rarely-works' : undefined

@@ -115,3 +115,21 @@ describe('choosing a TURN server', () => {
     expect(fastestServer({ a: 10 }, { b: 10 })).toBeUndefined()
   })
 })
+
+describe('Node peers', () => {
+  const node = (site: string, nat: Profile['nat']): Profile => ({ site, nat, ticket: '1.x', isNode: true })
+
+  it.each(['symmetric', 'udp-blocked'] as const)(
+    'always try to connect to each other, even if both are %s',
+    (nat) => {
+      const peer = decodeProfile(encodeProfile(node('b', nat))) ?? {}
+      expect(skipReason(node('a', nat), peer, [])).toBeUndefined()
+      expect(skipReason(node('a', nat), { site: 'b', nat }, [])).toBeDefined()
+    },
+  )
+
+  it('do not skip an attempt because it rarely works between browsers', () => {
+    const browser: Profile = { site: 'a', nat: 'cone', ticket: '1.x' }
+    expect(skipReason(browser, node('b', 'symmetric'), ['cone 1 symmetric'])).toBeUndefined()
+  })
+})
