@@ -24,6 +24,7 @@ import {
 } from '../core/index.ts'
 import { Circuits } from './circuits.ts'
 import { Pool } from './pool.ts'
+import { RoomRelays } from './room-relays.ts'
 import { Traffic } from './traffic.ts'
 import type { HeldLink, OverlayStatus } from './types.ts'
 
@@ -127,6 +128,7 @@ export class Connections {
   readonly pool: Pool
   readonly traffic: Traffic
   readonly circuits: Circuits
+  readonly #relays: RoomRelays
   /** The overlays that this client has joined, keyed by the number that identifies each overlay in frames. */
   readonly overlays = new Map<number, JoinedOverlay>()
 
@@ -135,10 +137,12 @@ export class Connections {
     this.traffic = new Traffic(host, this.settings, isLive)
     this.circuits = new Circuits(host, this.settings, this.traffic, (peer) => this.pool.isHeld(peer))
     this.pool = new Pool(host, this.settings, this.traffic, this.circuits)
+    this.#relays = new RoomRelays(host, this.settings, this.traffic)
     host.extend({ streamShaper: this.traffic })
     host.showStatus(() => ({
       held: host.links.all.filter((link) => this.pool.isHeld(keyOf(link.endpoint))).length,
       circuits: this.circuits.size,
+      relays: this.#relays.status,
       isLive: this.traffic.isLive,
       supernodes: this.settings.supernodes,
       overlays: [...this.overlays.values()].map(({ status }) => status),
@@ -149,6 +153,7 @@ export class Connections {
     Object.assign(this.settings, changedSettings(this.settings, changes))
     this.host.links.configure(this.settings)
     this.pool.configured()
+    void this.#relays.configured()
     for (const overlay of this.overlays.values()) overlay.configured()
   }
 
@@ -179,6 +184,10 @@ export class Connections {
         return this.circuits.forward(from, frame)
       case 'forwarded':
         return this.circuits.receive(from, frame)
+      case 'relayOffer':
+      case 'relayTo':
+      case 'relayFrom':
+        return this.#relays.receive(from, frame)
       default:
         return this.#toOverlay(from, frame)
     }

@@ -30,6 +30,7 @@ const CHAT_MS = 60_000
 
 export type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 export type { Share } from '../../protocol/core/base/traffic.ts'
+export { type RankedEdge, rankEdges } from './rank-edges.ts'
 export type {
   HeldLink,
   Holder,

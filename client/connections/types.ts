@@ -102,6 +102,8 @@ export interface ConnectionsStatus {
   readonly held: number
   /** The number of links that go through a relay peer. */
   readonly circuits: number
+  /** The room members that we reach through another member. A reputation starts at 0.5, grows towards 1, and is halved by each failure. */
+  readonly relays: readonly { readonly peer: string; readonly relay: string; readonly reputation: number }[]
   /** True during a call, a game or a live stream. Bulk streams yield to that traffic. */
   readonly isLive: boolean
   /** The ids of the preferred supernodes, as set by `configure()` or chosen through the agreement feature. */

@@ -1,4 +1,5 @@
-// `waypost/users`: looks up users in the directory of a closed edge, and lists and removes the devices of this client's identity.
+// `waypost/users`: looks up users in the directory of a closed edge, lists and removes the devices of this client's identity, and vouches
+// for newcomers.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
@@ -88,6 +89,31 @@ export async function removeDevice(waypost: Waypost, deviceId: string): Promise<
     throw new WaypostError('not-found', 'there is no such device', {
       hint: 'Pass an `id` from `listDevices()`.',
     })
+}
+
+/**
+ * Resolves to a voucher, with which the peer with this id can get a pass without proof of work during the next ten minutes. Only an
+ * established identity can vouch, and only if the edge has set `VOUCHERS_PER_DAY`.
+ *
+ * @throws {WaypostError} `not-allowed` if vouching is off or this identity is too new, or `quota` if today's vouchers are used up.
+ * @example
+ * const voucher = await vouchFor(waypost, newcomerId)
+ */
+export async function vouchFor(waypost: Waypost, peer: string): Promise<string> {
+  parsePeerId(peer) // Throws if the id is malformed.
+  const { edge } = persistentHost(waypost, 'vouchFor')
+  return (await request<{ voucher: string }>(edge, `v1/vouchers/${peer}`, { method: 'POST' })).voucher
+}
+
+/**
+ * Gets this client's pass with a voucher from `vouchFor()`. Call it before the first `join()`. A closed edge still requires a token.
+ *
+ * @throws {WaypostError} `not-allowed` if the voucher has expired or was issued for another peer.
+ * @example
+ * await redeemVoucher(waypost, voucher)
+ */
+export async function redeemVoucher(waypost: Waypost, voucher: string): Promise<void> {
+  await hostOf(waypost, 'users').edge.redeem(voucher)
 }
 
 function persistentHost(waypost: Waypost, caller: string) {

@@ -8,6 +8,7 @@ import {
   enrol,
   type UserEntry,
 } from '../../protocol/users/directory.ts'
+import { addVoucher } from '../../protocol/users/vouchers.ts'
 import type { ObjectFeature } from '../core/feature.ts'
 import { markStored } from '../core/storage-events.ts'
 
@@ -41,6 +42,11 @@ class DirectoryShard implements DirectoryService {
     return typeof after === 'string' || after === before
       ? after
       : put(this.#storage, userKey(after.userId), after)
+  }
+
+  takeVoucher(accounts: string[], quota: number) {
+    const issued = addVoucher(this.#storage.kv.get('vouchers') ?? [], accounts, quota, Date.now())
+    return issued !== undefined && put(this.#storage, 'vouchers', issued).length > 0
   }
 
   revokeTokens(userId: string, beforeMs: number) {

@@ -1,6 +1,7 @@
 // Defines the frames that the connections feature exchanges with other peers. README.md describes their layout.
 
 import * as t from '../core/base/codec.ts'
+import { REGIONS } from '../core/edge/regions.ts'
 import { type PeerId, peerIdCodec } from '../core/identity/peer-id.ts'
 import { SESSION_BYTES } from '../core/wire/frame-registry.ts'
 import { INTRODUCTIONS_MAX } from './limits.ts'
@@ -59,6 +60,15 @@ const message = t.union({
   coordinate: { coordinate },
 })
 
+/** Maximum number of members that a relay offers to one neighbour. Further members are not reachable through that relay. */
+export const RELAY_ROUTES_MAX = 16
+const thousandths = t.mapped(
+  t.u32,
+  (raw) => raw / 1_000,
+  (value) => Math.round(value * 1_000),
+)
+const routes = t.sized(t.list(t.record({ peer, directMs: thousandths, kbps }), { max: RELAY_ROUTES_MAX }))
+
 const frame = t.union({
   probe: {},
   limit: { isLive: t.flag, kbps },
@@ -71,10 +81,17 @@ const frame = t.union({
   data: { overlay: t.u32, bytes: t.rest },
   /** `previous` is either empty or a copy of the preceding datagram. */
   datagram: { overlay: t.u32, number: t.u32, previous: t.sized(t.rest), bytes: t.rest },
+  /** What a room member says about itself as a relay. `load` is the fraction of its forwarding limit that is in use. */
+  relayOffer: { load: thousandths, routes, region: t.optional(t.oneOf(...REGIONS)) },
+  /** Like `forward` and `forwarded`, but between the members of a room. Empty bytes request a circuit. */
+  relayTo: { peer, bytes: t.rest },
+  relayFrom: { peer, bytes: t.rest },
 })
 
 export type Coordinate = t.Infer<typeof coordinate>
 export type Placement = t.Infer<typeof placementCodec>
+export type RelayOffer = Extract<Frame, { kind: 'relayOffer' }>
+export type RelayFrame = Extract<Frame, { kind: `relay${string}` }>
 export type TopologyMessage = t.Infer<typeof message>
 export type Frame = t.Infer<typeof frame>
 export type CircuitFrame = Extract<Frame, { kind: 'forward' | 'forwarded' }>

@@ -11,6 +11,10 @@ export const CHOICES = {
   mode: ['auto', 'full', 'light'],
   /** Whether a full peer also relays traffic between two neighbours that have no other path to each other. */
   relay: ['on', 'off'],
+  /** Whether room members without a direct path reach each other through a third member while the edge is unreachable. */
+  roomRelays: ['off', 'on'],
+  /** How that member is chosen: by the relay score, by its load, from a region that our other relays are not in, or at random. */
+  relayStrategy: ['score', 'least-loaded', 'diverse', 'random'],
   /** When bulk streams slow down to keep latency low. `auto` means during calls and while unreliable messages are being sent. */
   bulkYields: ['auto', 'always', 'never'],
   /** Whether overlays group their peers by measured round trips, and choose hubs per cluster. All peers should use the same cluster settings. */
@@ -107,6 +111,8 @@ export const DEFAULTS: ConnectionSettings = {
   ...NUMBERS,
   mode: 'auto',
   relay: 'on',
+  roomRelays: 'off',
+  relayStrategy: 'score',
   bulkYields: 'auto',
   clusters: 'off',
   supernodes: [],

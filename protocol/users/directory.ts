@@ -104,6 +104,8 @@ export interface DirectoryService {
   keysOf(id: PeerId): string | undefined
   enrol(applicant: Applicant, request: EnrolRequest): UserEntry | EnrolRefusal
   revokeTokens(userId: string, beforeMs: number): void
+  /** Counts a voucher. Returns false, and writes nothing, if that would exceed a quota. One shard counts for the whole network. */
+  takeVoucher(accounts: string[], quota: number): boolean
 }
 
 /** Returns true if a token is recent enough, and was not revoked, to enrol, remove or replace something. */

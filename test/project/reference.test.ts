@@ -19,7 +19,11 @@ const SOURCES = {
   'waypost/private': 'client/private/api.ts',
   'waypost/agreement': ['client/agreement/index.ts', 'client/agreement/api.ts'],
   'waypost/dag': ['client/dag/index.ts', 'client/dag/api.ts'],
-  'waypost/connections': ['client/connections/index.ts', 'client/connections/types.ts'],
+  'waypost/connections': [
+    'client/connections/index.ts',
+    'client/connections/rank-edges.ts',
+    'client/connections/types.ts',
+  ],
   'waypost/compute': ['client/compute/index.ts', 'client/compute/api.ts'],
   'waypost/compute/worker': 'client/compute/worker.ts',
   'waypost/push': 'client/mail/push.ts',

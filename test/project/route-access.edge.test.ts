@@ -75,7 +75,13 @@ const POLICY = {
     'GET /v1/turn',
     'POST /v1/attempts',
   ],
-  anyRight: ['GET /v1/users', 'PUT /v1/users/me', 'GET /v1/devices', 'DELETE /v1/devices/:id'],
+  anyRight: [
+    'GET /v1/users',
+    'PUT /v1/users/me',
+    'GET /v1/devices',
+    'DELETE /v1/devices/:id',
+    'POST /v1/vouchers/:peer',
+  ],
   mailboxOwner: [
     'GET /v1/mailboxes/:id',
     'POST /v1/mailboxes/:id/lease',

@@ -7,6 +7,7 @@ import { SCOPE } from '../../protocol/core/admission/limits.ts'
 import { checkPass, type Pass } from '../../protocol/core/admission/pass.ts'
 import { decidePass, type IssuedPass, PASS_REQUEST_BYTES } from '../../protocol/core/admission/pass-issuer.ts'
 import { audienceOf, socketOfRoom } from '../../protocol/core/admission/pass-request.ts'
+import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { sessionOf } from '../../protocol/core/identity/keys.ts'
 import { offeredJoin, offeredPass, offersWaypost } from '../../protocol/core/room/upgrade-headers.ts'
@@ -53,6 +54,14 @@ export async function passChallenge(
   const terms = { scope: SCOPE.pass, resource }
   const challenge = await makeChallenge(hash, ring.current, terms, difficulty, nowMs, random)
   return { challenge: toBase64url(challenge), difficulty }
+}
+
+/** Returns a voucher, which is a challenge that needs no proof of work, and that only this peer can answer. */
+export async function makeVoucher(c: EdgeContext, peer: Uint8Array): Promise<string> {
+  const { hash, ring, random } = await admissionContext(c.env)
+  const audience = await audienceOf(hash, new URL(c.req.url).origin, c.get('network'))
+  const terms = { scope: SCOPE.voucher, resource: await proofOfWorkBinding(hash, audience, peer) }
+  return toBase64url(await makeChallenge(hash, ring.current, terms, 0, Date.now(), random))
 }
 
 /** Verifies a pass request and issues the pass. If the request arrived with a WebSocket upgrade, `socket` identifies that socket. */

@@ -1,7 +1,8 @@
-// The routes of the user directory, and those with which an identity lists and removes its devices.
+// The routes of the user directory, and those with which an identity lists and removes its devices, or vouches for a newcomer.
 
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
-import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
+import { type PeerId, parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
   type EnrolRequest,
   enrol,
@@ -13,7 +14,9 @@ import {
   NOTE_BYTES_MAX,
   PREVIOUS_IDS_MAX,
 } from '../../protocol/users/directory.ts'
-import { pay, payerOf } from '../core/budget.ts'
+import { VOUCHER_COST, VOUCHER_SETTINGS } from '../../protocol/users/vouchers.ts'
+import { makeVoucher } from '../core/admission.ts'
+import { paidWrite, pay, payerOf } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
@@ -140,6 +143,15 @@ const routes: Routes = {
     errors: { 403: ['token-stale'] },
     handler: removeDevice,
   },
+  'POST /v1/vouchers/:peer': {
+    summary: 'Vouch for a newcomer, who can then get a pass without proof of work',
+    access: {},
+    path: { peer: s.peerId },
+    query,
+    responses: { 200: s.json('A voucher that is valid for ten minutes', s.object({ voucher: s.base64url })) },
+    errors: { 403: ['not-allowed'], 429: ['quota'] },
+    handler: vouch,
+  },
 }
 
 async function findUser(c: EdgeContext): Promise<Response> {
@@ -206,4 +218,16 @@ async function removeDevice(c: EdgeContext): Promise<Response> {
   return c.json({ wasListed })
 }
 
-export const users: EdgeFeature = { name: 'users', routes, admit: admitUser }
+async function vouch(c: EdgeContext): Promise<Response> {
+  const { VOUCHERS_PER_DAY: quota, VOUCH_AFTER_MS: afterMs } = readSettings(VOUCHER_SETTINGS, c.env as object)
+  if (quota === 0) return refuse(c, 403, 'not-allowed', 'vouching is off, because VOUCHERS_PER_DAY is 0')
+  const devices = (await devicesOf(c)?.list(c, callerOf(c))) ?? []
+  if (!devices.some(({ enrolledAtMs }) => enrolledAtMs <= Date.now() - afterMs))
+    return refuse(c, 403, 'not-allowed', `to vouch, an identity must have had a mailbox for ${afterMs} ms`)
+  const accounts = [callerOf(c), `payer ${(await payerOf(c)) ?? callerOf(c)}`]
+  if (!(await paidWrite(c, VOUCHER_COST, () => shardOf(c, 'vouchers').takeVoucher(accounts, quota), Boolean)))
+    return refuse(c, 429, 'quota', "today's vouchers are used up; there are new ones at 00:00 UTC")
+  return c.json({ voucher: await makeVoucher(c, parsePeerId(c.req.param('peer') ?? '')) })
+}
+
+export const users: EdgeFeature = { name: 'users', routes, settings: VOUCHER_SETTINGS, admit: admitUser }

@@ -1,6 +1,7 @@
 // The client's edges as features see them: which edges there are, and how to send requests and open sockets to each.
 
 import type { On } from '../api.ts'
+import { loadFailed } from '../base/lazy-code.ts'
 import type { Edge } from '../edge/edge.ts'
 import { type EdgeRequest, fetchFromEdge } from '../edge/edge-fetch.ts'
 import { type EdgeInfo, mayUseDiscoveredEdges } from '../edge/edge-info.ts'
@@ -18,6 +19,8 @@ export interface EdgeAccess {
    * respond.
    */
   fetch(path: string, init?: EdgeRequest): Promise<Response>
+  /** Gets a pass in exchange for a voucher. Rejects with `not-allowed` if the edge refuses the voucher. */
+  redeem(voucher: string): Promise<void>
   /**
    * Returns a WebSocket that reconnects by itself. Call its `start()` to connect, and its `close()` when done.
    *
@@ -117,6 +120,8 @@ export function edgeAccess(edges: Edges, pinned?: Edge): EdgeAccess {
         if (pinned && !isAnswered && !init?.signal?.aborted) edges.socketEvent(pinned, 'refused')
       }
     },
+    redeem: async (voucher) =>
+      (await import('../edge/pass-request.ts').catch(loadFailed)).redeemVoucher(edge(), voucher),
     createSocket: (options) => new FeatureSocket(edges, pinned, options),
   }
 }

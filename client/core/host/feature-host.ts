@@ -128,11 +128,15 @@ export interface RoomControl {
   join(name: string, timeoutMs?: number): HiddenRoom
   /** Returns the room with this name, or undefined if the application has not joined it. */
   get(name: string): RoomAccess | undefined
+  /** The rooms that the application has joined. */
+  readonly all: readonly RoomAccess[]
   /** Calls the handler when a member arrives in or departs from any of the application's rooms, or when such a room closes. */
   onMembersChange(handler: () => void): void
 }
 
 export type HiddenRoom = Pick<ActiveRoom, 'isHidden' | 'leave' | 'members' | 'state' | 'wait'>
+
+type CircuitEnd = Pick<Circuit, 'receive' | 'confirm' | 'close'>
 
 export interface LinkControl {
   /** False if the platform or the application allows no direct connections. */
@@ -158,9 +162,9 @@ export interface LinkControl {
   close(endpoint: Endpoint): void
   /**
    * Opens a link that is relayed through a third peer. Returns undefined if the endpoint is blocked, or can already be reached in another
-   * way.
+   * way. Pass `isCutOff` if you have established that the link's other paths do not work.
    */
-  openCircuit(endpoint: Endpoint, forward: Forward): Pick<Circuit, 'receive' | 'close'> | undefined
+  openCircuit(endpoint: Endpoint, forward: Forward, isCutOff?: boolean): CircuitEnd | undefined
   readonly activity: LinkActivity
   /** Resolves to the configuration for an `RTCPeerConnection`, with current TURN credentials. */
   rtcConfiguration(): Promise<RTCConfiguration>

@@ -330,6 +330,9 @@ function roomControl(client: WaypostClient, onMembersChange: RoomControl['onMemb
       return room
     },
     get: (name) => (client.views.has(name) ? roomAccess(client, name) : undefined),
+    get all() {
+      return [...client.views.keys()].map((name) => roomAccess(client, name))
+    },
     onMembersChange,
   }
 }

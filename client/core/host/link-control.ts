@@ -51,13 +51,13 @@ export function linkControl(
       const link = find(endpoint)
       if (link !== undefined && !viewOf(link, client).isUsed) links.end(link)
     },
-    openCircuit: (endpoint, forward) => {
+    openCircuit: (endpoint, forward, isCutOff = false) => {
       // A relay peer can forge signals and drop records, so we open no circuit to a peer that is already reachable.
       const known = links.all.get(endpoint.connectionId)
-      const isTaken = known !== undefined && (known.id !== endpoint.id || known.via !== undefined)
+      const isTaken = known !== undefined && (known.id !== endpoint.id || (!!known.via && !isCutOff))
       if (isTaken || links.blocked.has(endpoint.id) || endpoint.connectionId === parts.identity.connectionId)
         return undefined
-      return new Circuit(endpoint, forward, parts, links)
+      return new Circuit(endpoint, forward, parts, links, (link) => client.directChanged(link))
     },
     get activity() {
       return {

@@ -10,6 +10,8 @@ export interface RoomAccess {
   readonly waypost: Waypost
   /** The other members right now, with their rights. Empty after the room has closed. */
   readonly members: readonly Endpoint[]
+  /** Returns true if the member cannot be reached through the edge, because its socket or ours is lost. */
+  isCutOff(member: Endpoint): boolean
   readonly password: string | undefined
   /** Throws `not-allowed` if this user lacks the right `send` in the room. */
   requireSend(): void
@@ -52,6 +54,7 @@ export function roomAccess(client: WaypostClient, name: string, isOpen = true): 
     get members() {
       return view?.everyone ?? []
     },
+    isCutOff: ({ connectionId }) => !client.rooms.get(name)?.connection.machine.canReach(connectionId),
     password: client.rooms.get(name)?.password,
     requireSend: () =>
       client.rooms.get(name)?.connection.machine.roster.requireRight(client.parts.identity, 'send'),

@@ -22,6 +22,7 @@ export class Circuit implements Relay {
   readonly machine = { roster: { access: new Map() } }
   readonly #links: Links
   readonly #forward: Forward
+  readonly #changed: (link: PeerLink) => void
   readonly #path: RelayPath
   readonly #link: PeerLink
 
@@ -30,6 +31,7 @@ export class Circuit implements Relay {
     forward: Forward,
     { network, identity }: ClientParts,
     links: Links,
+    changed: (link: PeerLink) => void,
   ) {
     const member: KnownMember = {
       id,
@@ -45,6 +47,7 @@ export class Circuit implements Relay {
     this.network = network
     this.#links = links
     this.#forward = forward
+    this.#changed = changed
     this.#path = new RelayPath(this, { address: 0, session: identity.session }, member)
     const isUnverified = links.all.get(connectionId)?.isUnverified ?? true
     this.#link = links.arrived(this, member, false)
@@ -64,8 +67,16 @@ export class Circuit implements Relay {
     else this.#link.signalled(bytes)
   }
 
+  /** Records that the endpoint has answered through this circuit. The circuit then keeps it in our rooms, as a direct connection does. */
+  confirm(): void {
+    this.#link.confirmedCircuit = this
+    this.#changed(this.#link)
+  }
+
   /** Closes the circuit. A direct connection that was made through it stays open. */
   close(): void {
     if (!this.#link.isClosed) this.#links.departed(this, this.#link)
+    if (this.#link.confirmedCircuit === this) this.#link.confirmedCircuit = undefined
+    this.#changed(this.#link)
   }
 }

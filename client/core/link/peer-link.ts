@@ -213,6 +213,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
   isClosed = false
   /** True if the endpoint's latest departure from a room was not caused by a lost connection. */
   hasLeft = false
+  /** The circuit through which the endpoint is known to answer, if there is one. */
+  declare confirmedCircuit: Relay | undefined
   datagramAtMs = 0
   /** Measures reliability and bandwidth. It is attached when the features load, so that its code is not in a page's first script. */
   meter: { track(bytes: number, sending: Promise<LinkVia>): void; read(): LinkQuality } | undefined

@@ -233,13 +233,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   /**
-   * Records in the roster whether we have a direct link to this member. Such a link keeps the member listed even if the member loses its
-   * socket to the edge.
+   * Records in the roster whether we reach this member directly or through another member. Such a link keeps the member listed even if
+   * the member loses its socket to the edge.
    */
   linkChanged(connectionId: string): void {
     const { connection } = this.#active
-    const isLinked =
-      this.#isMember(connectionId) && this.#client.links.all.get(connectionId)?.isDirectAlive === true
+    const link = this.#client.links.all.get(connectionId)
+    const isLinked = this.#isMember(connectionId) && !!(link?.isDirectAlive || link?.confirmedCircuit)
     if (connection.machine.roster.of(connectionId)?.isLinked === !isLinked)
       connection.dispatch({ kind: 'linked', connectionId, isLinked })
     this.pathChanged(connectionId)
@@ -574,7 +574,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   /**
-   * Notifies directly linked members that we are leaving. Otherwise a member that is disconnected from the edge would keep listing us for
+   * Notifies linked members that we are leaving. Otherwise a member that is disconnected from the edge would keep listing us for
    * as long as the link lasts.
    */
   #sayGoodbye(): void {

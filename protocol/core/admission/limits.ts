@@ -41,9 +41,13 @@ export const PASS_RENEWAL_MS = 900_000
 export const CHALLENGE_BYTES = 32
 export const PROOF_OF_WORK_BYTES = 4 * PROOF_OF_WORK_PUZZLES
 
+/** The only scope that a page's first script needs. It is a separate constant, so that bundlers can leave `SCOPE` out of that script. */
+export const CLIENT_SCOPE = 3
+
 /** What a challenge may be used for. Do not reuse the number of a removed scope. */
 export const SCOPE = {
   pass: 1, // the resource is the audience
   mail: 2, // the resource is the audience and the mailbox; the proof is bound to the envelope
-  client: 3, // made by the client itself to request a pass; it has no resource and no MAC
+  client: CLIENT_SCOPE, // made by the client itself to request a pass; it has no resource and no MAC
+  voucher: 4, // grants a pass without work; the resource is the audience and the one peer that may use it
 } as const

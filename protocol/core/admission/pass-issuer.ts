@@ -5,7 +5,7 @@ import { toBase64url } from '../base/encoding.ts'
 import { CONTEXTS } from '../crypto/contexts.ts'
 import { type Hash, SIZES, type Signatures } from '../crypto/suite.ts'
 import { peerIdOf } from '../identity/keys.ts'
-import { type AdmissionRefusal, checkChallenge } from './challenge.ts'
+import { type AdmissionRefusal, checkChallenge, readChallenge } from './challenge.ts'
 import type { KeyRing } from './keys.ts'
 import {
   CHALLENGE_BYTES,
@@ -111,14 +111,20 @@ export async function decidePass(
   const [bytes, proofOfWork] = [reader.bytes(CHALLENGE_BYTES), reader.bytes(PROOF_OF_WORK_BYTES)]
   const [publicKey, signature] = [reader.bytes(SIZES.signaturePublicKey), reader.rest()]
   const audience = await audienceOf(hash, origin, network)
-  const challenge = await checkChallenge(hash, ring, bytes, { scope: SCOPE.pass, resource: audience }, nowMs)
+  // A sponsor's quota has paid for a voucher, so it needs neither work nor a free pass. Its MAC covers the peer that it was issued for.
+  const isVoucher = readChallenge(bytes)?.scope === SCOPE.voucher
+  const resource = isVoucher
+    ? await proofOfWorkBinding(hash, audience, await peerIdOf(hash, publicKey))
+    : audience
+  const scope = isVoucher ? SCOPE.voucher : SCOPE.pass
+  const challenge = await checkChallenge(hash, ring, bytes, { scope, resource }, nowMs)
   if (typeof challenge === 'string') return challenge
-  if (challenge.bits < bitsMin) return 'expired'
+  if (challenge.bits < bitsMin && !isVoucher) return 'expired'
   const triesMax = socket === undefined ? CHALLENGE_TRIES_MAX : 1
   if (spent.isSpent(bytes, triesMax)) return 'spent'
   const subject = await peerIdOf(hash, publicKey)
   if (challenge.bits === 0) {
-    if (!takeFree()) return 'expired'
+    if (!isVoucher && !takeFree()) return 'expired'
   } else {
     const binding = await proofOfWorkBinding(hash, audience, subject)
     if (!(await isValidProofOfWork(hash, challenge, binding, proofOfWork))) return 'wrong-proof-of-work'

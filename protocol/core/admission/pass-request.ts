@@ -13,7 +13,7 @@ import { concat, utf8, Writer } from '../base/bytes.ts'
 import { AUDIENCE_LABEL, CONTEXTS } from '../crypto/contexts.ts'
 import type { Hash, SigningKey } from '../crypto/suite.ts'
 import type { Challenge } from './challenge.ts'
-import { CHALLENGE_BYTES, PROOF_OF_WORK_PUZZLES, SCOPE } from './limits.ts'
+import { CHALLENGE_BYTES, CLIENT_SCOPE, PROOF_OF_WORK_PUZZLES } from './limits.ts'
 
 /** The socket binding of a request that does not open a socket. */
 export const NO_SOCKET = /* @__PURE__ */ new Uint8Array()
@@ -29,9 +29,9 @@ export function socketOfRoom(room: string, session: Uint8Array): Uint8Array {
  */
 export function makeClientChallenge(nowMs: number, random: (length: number) => Uint8Array): Challenge {
   const timeS = Math.floor(nowMs / 1_000)
-  const writer = new Writer(CHALLENGE_BYTES).u32(timeS).u8(SCOPE.client).u8(0).u8(PROOF_OF_WORK_PUZZLES).u8(0)
+  const writer = new Writer(CHALLENGE_BYTES).u32(timeS).u8(CLIENT_SCOPE).u8(0).u8(PROOF_OF_WORK_PUZZLES).u8(0)
   const bytes = writer.bytes(random(CHALLENGE_BYTES - 8)).done()
-  return { bytes, timeMs: timeS * 1_000, scope: SCOPE.client, bits: 0 }
+  return { bytes, timeMs: timeS * 1_000, scope: CLIENT_SCOPE, bits: 0 }
 }
 
 /** The proof of work is not covered by the signature, so it can be solved while the request is being signed. */

@@ -1,0 +1,61 @@
+// Measures edges from this device, and orders them by the relay score.
+
+import { PROOF_OF_WORK_BITS_MAX } from '../../protocol/core/admission/limits.ts'
+import { relayScore } from '../../protocol/core/edge/relay-score.ts'
+import { nowMs } from '../core/index.ts'
+
+/** Number of requests that measure an edge's latency and reliability. */
+const SAMPLES = 4
+const ANSWER_TIMEOUT_MS = 3_000
+
+/** `score` is between 0 and 100. `load` and `reliability` are fractions. */
+export interface RankedEdge {
+  readonly url: string
+  readonly score: number
+  readonly latencyMs: number
+  readonly bandwidthMbps: number
+  readonly load: number
+  readonly reliability: number
+}
+
+/** Resolves to undefined if the request fails, which counts against the edge's reliability. */
+function timed(edge: string, path: string) {
+  const startMs = nowMs()
+  const init = { cache: 'no-store', signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS) } as const
+  return fetch(edge.replace(/\/?$/, path), init)
+    .then(async (response) =>
+      response.ok ? { body: await response.json(), ms: nowMs() - startMs } : undefined,
+    )
+    .catch(() => undefined)
+}
+
+async function measure(url: string, network: string) {
+  const requests = Array.from({ length: SAMPLES }, () => timed(url, `/v1/bootstrap?network=${network}`))
+  const answers = (await Promise.all(requests)).filter((answer) => answer !== undefined)
+  const latencyMs = Math.min(...answers.map(({ ms }) => ms))
+  // The OpenAPI document is the largest response that an edge gives to anyone. Its download includes a round trip, so this is a lower bound.
+  const large = answers[0] && (await timed(url, '/openapi.json'))
+  const bandwidthMbps = large ? (8 * JSON.stringify(large.body).length) / Math.max(1, large.ms) / 1_000 : 0
+  // An edge publishes no load, but it demands more proof of work as it gets busier.
+  const load = (Number(answers[0]?.body?.difficulty) || 0) / PROOF_OF_WORK_BITS_MAX
+  const facts = { latencyMs, bandwidthMbps, load, reliability: answers.length / SAMPLES }
+  return { url, ...facts, score: answers.length === 0 ? 0 : relayScore(facts, undefined) }
+}
+
+/**
+ * Measures the latency, bandwidth, load and reliability of each edge, and returns the edges with the best score first. An edge that never
+ * answered has the score 0.
+ *
+ * Peers meet only if they use the same edge. So let one peer rank the edges, such as the creator of a room, and share the result.
+ *
+ * @example
+ * const edges = (await rankEdges(['https://one.example/edge', 'https://two.example/edge'])).map(({ url }) => url)
+ * const waypost = await connect(edges)
+ */
+export async function rankEdges(
+  urls: readonly string[],
+  { network = 'default' } = {},
+): Promise<RankedEdge[]> {
+  const edges = await Promise.all(urls.map((url) => measure(url, encodeURIComponent(network))))
+  return edges.sort((one, other) => other.score - one.score)
+}

@@ -1,0 +1,131 @@
+// Connects room members through a third member during an outage, as protocol/connections/relay-table.ts decides, and forwards the records
+// of other members when this client is their relay.
+
+import { encodeFrame, endpointOf, keyOf, type RelayFrame } from '../../protocol/connections/frames.ts'
+import { RELAY_TICK_MS, RelayTable, type RoomMember } from '../../protocol/connections/relay-table.ts'
+import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
+import { MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
+import { REGIONS } from '../../protocol/core/edge/regions.ts'
+import { type Endpoint, type FeatureHost, type LinkControl, nowMs } from '../core/index.ts'
+import { isRelayPeer } from './device.ts'
+import type { Traffic } from './traffic.ts'
+
+/** Maximum size of the forwarded records that one member has not acknowledged yet. Further records are dropped, and their sender resends them. */
+const PENDING_BYTES_MAX = MIB
+/** Each pending record counts this much more than its size, for the memory that tracks it. */
+const PENDING_OVERHEAD_BYTES = 512
+
+export class RoomRelays {
+  readonly #host: FeatureHost
+  readonly #settings: ConnectionSettings
+  readonly #traffic: Traffic
+  readonly #table: RelayTable
+  /** The paths that we have added to links. `circuit` is the table's entry for which a path was opened. */
+  readonly #paths = new Map<string, { circuit: object; end: ReturnType<LinkControl['openCircuit']> }>()
+  readonly #pendingBytes = new Map<string, number>()
+  /** For each neighbour, the members that we last offered to reach. We forward to no others. */
+  readonly #offered = new Map<string, readonly { readonly peer: string }[]>()
+  #forwardedBytes = 0
+  #timer: ReturnType<typeof setInterval> | undefined
+
+  constructor(host: FeatureHost, settings: ConnectionSettings, traffic: Traffic) {
+    this.#host = host
+    this.#settings = settings
+    this.#traffic = traffic
+    this.#table = new RelayTable(keyOf(host.self), settings)
+    host.signal.addEventListener('abort', () => clearInterval(this.#timer))
+  }
+
+  get status() {
+    return [...this.#table.circuits].map(([peer, { relay }]) => {
+      const { reputation } = this.#table.recordOf(relay)
+      return { peer: endpointOf(peer).id, relay: endpointOf(relay).id, reputation }
+    })
+  }
+
+  async configured(): Promise<void> {
+    if (this.#settings.roomRelays === 'off' || this.#host.signal.aborted) return
+    this.#timer ??= setInterval(() => this.#tick(), RELAY_TICK_MS)
+    const info = await this.#host.edge.info()
+    this.#table.region = REGIONS.find((region) => region === info?.region)
+  }
+
+  receive(from: Endpoint, frame: RelayFrame): void {
+    const sender = keyOf(from)
+    if (frame.kind === 'relayOffer') this.#table.offered(sender, frame, nowMs())
+    else if (frame.kind === 'relayTo') void this.#forward(sender, frame.peer, frame.bytes)
+    else if (frame.bytes.length === 0) this.#table.requested(sender, frame.peer, nowMs())
+    else if (this.#table.circuits.get(frame.peer)?.relay !== sender) this.#host.dropped('stale')
+    else this.#paths.get(frame.peer)?.end?.receive('relay', frame.bytes)
+  }
+
+  async #forward(from: string, to: string, bytes: Uint8Array): Promise<void> {
+    if (!this.#offered.get(from)?.some(({ peer }) => peer === to)) return this.#host.dropped('unknown-peer')
+    const cost = bytes.length + PENDING_OVERHEAD_BYTES
+    const pending = () => this.#pendingBytes.get(to) ?? 0
+    if (pending() + cost > PENDING_BYTES_MAX) return this.#host.dropped('over-window')
+    this.#pendingBytes.set(to, pending() + cost)
+    const frame = { kind: 'relayFrom', peer: from, bytes } as const
+    if (await this.#traffic.send(endpointOf(to), frame, { forOthers: true }))
+      this.#forwardedBytes += bytes.length
+    if (pending() === cost) this.#pendingBytes.delete(to)
+    else this.#pendingBytes.set(to, pending() - cost)
+  }
+
+  #tick(): void {
+    const members = this.#settings.roomRelays === 'on' ? this.#members() : new Map<string, RoomMember>()
+    this.#table.tick(members, nowMs(), Math.random)
+    this.#offer(this.#settings.relay === 'on' && isRelayPeer(this.#settings) ? members.keys() : [])
+    for (const [peer, { circuit, end }] of this.#paths)
+      if (this.#table.circuits.get(peer) !== circuit && this.#paths.delete(peer)) end?.close()
+    for (const [peer, circuit] of this.#table.circuits) {
+      const send = (bytes: Uint8Array) =>
+        this.#traffic.sendNow(endpointOf(circuit.relay), { kind: 'relayTo', peer, bytes })
+      // Signals are not authenticated, so they never go through the relay, which could forge them.
+      const forward = (as: string, bytes: Uint8Array) => as === 'relay' && send(bytes)
+      if (keyOf(this.#host.self) < peer) void send(NO_BYTES)
+      const path = this.#paths.get(peer) ?? {
+        circuit,
+        end: this.#host.links.openCircuit(endpointOf(peer), forward, true),
+      }
+      this.#paths.set(peer, path)
+      if (circuit.probedAtMs !== undefined) continue
+      circuit.probedAtMs = nowMs()
+      const answered = () => {
+        if (this.#paths.get(peer) !== path) return // The probe may have taken a later circuit.
+        this.#table.answered(circuit)
+        path.end?.confirm()
+      }
+      // A failure needs no handling here, because the table notices that the probe stays unanswered.
+      this.#host
+        .send(endpointOf(peer), encodeFrame({ kind: 'probe' }), { mayHandshake: true })
+        .then(answered, () => {})
+    }
+  }
+
+  #offer(neighbours: Iterable<string>): void {
+    const load = Math.min(1, (8 * this.#forwardedBytes) / RELAY_TICK_MS / this.#settings.forwardKbps)
+    this.#forwardedBytes = 0
+    this.#offered.clear()
+    for (const neighbour of neighbours) {
+      const routes = this.#table.routesFor(neighbour)
+      const offer = { kind: 'relayOffer', load, routes, region: this.#table.region } as const
+      this.#offered.set(neighbour, routes)
+      if (routes.length > 0) void this.#traffic.sendNow(endpointOf(neighbour), offer)
+    }
+  }
+
+  #members(): Map<string, RoomMember> {
+    const { rooms, links } = this.#host
+    const members = new Map<string, RoomMember>()
+    for (const room of rooms.all)
+      for (const member of room.members) {
+        const { roundTripMs, receivedAtMs = Number.NEGATIVE_INFINITY } = links.of(member) ?? {}
+        const { rooms: others = [], isCutOff = true } = members.get(keyOf(member)) ?? {}
+        const directMs = nowMs() - receivedAtMs < this.#settings.suspectMs ? roundTripMs : undefined
+        const state = { rooms: [...others, room.name], isCutOff: isCutOff && room.isCutOff(member), directMs }
+        members.set(keyOf(member), { ...state, ...links.qualityOf(member) })
+      }
+    return members
+  }
+}

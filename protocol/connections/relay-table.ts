@@ -1,0 +1,152 @@
+// Decides which member of a room relays between two others, while neither the edge nor a direct path connects them. See README.md.
+//
+// A member that is willing to relay sends each direct neighbour an *offer*, which lists the members that it can reach for that neighbour.
+// Of two members that need a relay, the one with the lower key chooses among the offers, and requests a circuit through that relay. The
+// circuit is just another path of their existing link, which encrypts, acknowledges and resends as usual. Both ends probe each other over
+// the link, so only the peer itself can prove that a circuit works. The host calls `tick` every second, and opens and closes paths to
+// match `circuits`.
+//
+// Invariants
+// 1. There is at most one circuit per peer, and only to a member that we cannot reach in any other way.
+// 2. An offer names only members that share a room with its receiver.
+// 3. A relay that failed recently is neither chosen nor accepted while another relay, which has not, offers the same peer.
+
+import { BoundedMap } from '../core/base/bounded-map.ts'
+import type { Region } from '../core/edge/regions.ts'
+import { relayScore } from '../core/edge/relay-score.ts'
+import type { LinkQuality } from '../core/link/link-meter.ts'
+import { endpointOf, RELAY_ROUTES_MAX, type RelayOffer } from './frames.ts'
+import type { ConnectionSettings } from './settings.ts'
+
+/** The interval between offers, and between probes. */
+export const RELAY_TICK_MS = 1_000
+/** A relay has failed if a probe is unanswered for this long. That leaves time for a new handshake with three attempts. */
+export const RELAY_SILENCE_MS = 8_000
+/** An offer expires unless it is repeated within this time. */
+const OFFER_MS = 3 * RELAY_TICK_MS
+/** How long a relay is avoided after a failure. */
+const AVOID_MS = 60_000
+/** A failure halves a relay's reputation. Each answered probe moves it this fraction of the way to 1. */
+const REPUTATION_GAIN = 0.02
+/** Maximum number of relays whose reputation is remembered. */
+const REPUTATIONS_MAX = 256
+
+/** What the host knows about a member of the application's rooms. */
+export interface RoomMember extends LinkQuality {
+  readonly rooms: readonly string[]
+  /** True if none of these rooms can reach the member through the edge. */
+  readonly isCutOff: boolean
+  /** The round-trip time of a working direct link, or undefined if there is no such link. */
+  readonly directMs: number | undefined
+}
+
+export interface RoomCircuit {
+  readonly relay: string
+  /** When the unanswered probe was sent, if there is one. */
+  probedAtMs?: number | undefined
+}
+
+export class RelayTable {
+  /** The circuits that should be open, keyed by the peer at the other end. */
+  readonly circuits = new Map<string, RoomCircuit>()
+  region: Region | undefined
+  readonly #self: string
+  readonly #settings: ConnectionSettings
+  readonly #offers = new Map<string, RelayOffer & { readonly atMs: number }>()
+  /** Keyed by peer id, so that a relay cannot clear its record by reloading. */
+  readonly #records = new BoundedMap<string, { reputation: number; failedAtMs: number }>(REPUTATIONS_MAX)
+  #members: ReadonlyMap<string, RoomMember> = new Map()
+
+  constructor(self: string, settings: ConnectionSettings) {
+    this.#self = self
+    this.#settings = settings
+  }
+
+  recordOf(relay: string) {
+    const { id } = endpointOf(relay)
+    const record = this.#records.get(id) ?? { reputation: 0.5, failedAtMs: Number.NEGATIVE_INFINITY }
+    this.#records.set(id, record)
+    return record
+  }
+
+  /** Returns the members to which we can forward this neighbour's records. */
+  routesFor(neighbour: string): RelayOffer['routes'] {
+    const from = this.#members.get(neighbour)
+    if (from?.directMs === undefined) return []
+    const routes = [...this.#members].flatMap(([peer, { rooms, isCutOff, directMs, bandwidthKbps }]) => {
+      const isNeeded = (isCutOff || from.isCutOff) && rooms.some((room) => from.rooms.includes(room))
+      const kbps = Math.min(bandwidthKbps ?? Number.POSITIVE_INFINITY, this.#settings.peerForwardKbps)
+      return isNeeded && peer !== neighbour && directMs !== undefined ? [{ peer, directMs, kbps }] : []
+    })
+    return routes.slice(0, RELAY_ROUTES_MAX)
+  }
+
+  offered(relay: string, offer: RelayOffer, nowMs: number): void {
+    if (this.#isDirect(relay)) this.#offers.set(relay, { ...offer, atMs: nowMs })
+  }
+
+  /** Called when a relay says that the peer wants a circuit, which may be a lie. */
+  requested(relay: string, peer: string, nowMs: number): void {
+    if (this.#candidates(peer, nowMs).some((each) => each.relay === relay)) this.circuits.set(peer, { relay })
+  }
+
+  /** Called when the peer has acknowledged the circuit's probe. */
+  answered(circuit: RoomCircuit): void {
+    const record = this.recordOf(circuit.relay)
+    record.reputation += REPUTATION_GAIN * (1 - record.reputation)
+    circuit.probedAtMs = undefined
+  }
+
+  tick(members: ReadonlyMap<string, RoomMember>, nowMs: number, random: () => number): void {
+    const before = this.#members
+    this.#members = members
+    for (const [relay, { atMs }] of this.#offers)
+      if (nowMs - atMs > OFFER_MS || !this.#isDirect(relay)) this.#offers.delete(relay)
+    for (const [peer, { relay, probedAtMs = nowMs }] of this.circuits) {
+      // A relay could pass the small probes and drop everything else, so a message that has timed out counts as a failure too.
+      const hasLostMessage = (members.get(peer)?.reliability ?? 1) < (before.get(peer)?.reliability ?? 0)
+      if (!needsRelay(members.get(peer))) this.circuits.delete(peer)
+      else if (hasLostMessage || nowMs - probedAtMs >= RELAY_SILENCE_MS || !this.#isDirect(relay)) {
+        const record = this.recordOf(relay)
+        Object.assign(record, { reputation: record.reputation / 2, failedAtMs: nowMs })
+        this.circuits.delete(peer)
+      }
+    }
+    // We choose one tick after the need arose, so that the offers of all relays have had time to arrive.
+    for (const [peer, member] of before)
+      if (this.#self < peer && needsRelay(member)) this.#choose(peer, nowMs, random)
+  }
+
+  #isDirect(peer: string): boolean {
+    return this.#members.get(peer)?.directMs !== undefined
+  }
+
+  /** Returns the relays for a new circuit. If all of them have failed recently, only the one that failed first gets another chance. */
+  #candidates(peer: string, nowMs: number) {
+    if (this.circuits.has(peer) || !needsRelay(this.#members.get(peer))) return []
+    const all = [...this.#offers].flatMap(([relay, offer]) => {
+      const route = offer.routes.find((each) => each.peer === peer)
+      const failedAtMs = Math.max(nowMs - AVOID_MS, this.recordOf(relay).failedAtMs)
+      return route ? [{ relay, failedAtMs, ...offer, ...route }] : []
+    })
+    return all.filter(({ failedAtMs }) => all.every((other) => failedAtMs <= other.failedAtMs))
+  }
+
+  #choose(peer: string, nowMs: number, random: () => number): void {
+    const regionsInUse = [...this.circuits.values()].map(({ relay }) => this.#offers.get(relay)?.region)
+    const rated = this.#candidates(peer, nowMs).map(({ relay, region, load, ...secondHop }) => {
+      const { directMs = 0, bandwidthKbps = secondHop.kbps } = this.#members.get(relay) ?? {}
+      const latencyMs = directMs + secondHop.directMs
+      const bandwidthMbps = Math.min(bandwidthKbps, secondHop.kbps, Number.MAX_SAFE_INTEGER) / 1_000
+      const reliability = this.recordOf(relay).reputation
+      const score = relayScore({ latencyMs, bandwidthMbps, region, load, reliability }, this.region)
+      const diverse = Number(!regionsInUse.includes(region))
+      const preferences = { score: 0, 'least-loaded': -load, diverse, random: random() }
+      return { relay, score, preference: preferences[this.#settings.relayStrategy] }
+    })
+    const [best] = rated.sort((one, other) => other.preference - one.preference || other.score - one.score)
+    if (best !== undefined) this.circuits.set(peer, { relay: best.relay })
+  }
+}
+
+const needsRelay = (member?: RoomMember) => member?.isCutOff === true && member.directMs === undefined

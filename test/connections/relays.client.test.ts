@@ -1,0 +1,161 @@
+// Kills a real edge under room members that have no direct path. Ada speaks only TCP and Bob only WebRTC, and the relays speak both.
+
+import { randomBytes } from 'node:crypto'
+import { expect, it, onTestFinished } from 'vitest'
+import { configure, rankEdges } from '../../client/connections/index.ts'
+import type { ConnectionsStatus } from '../../client/connections/types.ts'
+import { hostOf } from '../../client/core/index.ts'
+import type { Peer, Waypost } from '../../client/index.ts'
+import { connect, type NodeOptions } from '../../client/node.ts'
+import { encodeFrame, keyOf, tryDecodeFrame } from '../../protocol/connections/frames.ts'
+import { FlakyProxy } from '../support/flaky-proxy.ts'
+import { freePort, LocalEdge } from '../support/local-edge.ts'
+import { reportOf } from '../support/report.ts'
+import { CLOSED, withAccess } from '../support/tokens.ts'
+import { deviceDirectory, secretOf } from '../support/users.ts'
+
+const patiently = { timeout: 60_000 }
+
+async function startEdge(vars = {}) {
+  const edge = await LocalEdge.start({ vars })
+  onTestFinished(() => edge.stop())
+  return edge
+}
+
+async function member(edge: LocalEdge, options: NodeOptions = {}) {
+  const waypost = await connect(edge.url, { iceServers: [], ...options })
+  onTestFinished(() => waypost.close())
+  await configure(waypost, { roomRelays: 'on' })
+  const room = await waypost.join('lobby')
+  const chat = room.channel<string>('chat')
+  const received: string[] = []
+  chat.on('message', (text) => void received.push(text))
+  return { waypost, id: waypost.id, room, chat, received }
+}
+
+const relaysOf = (waypost: Waypost) =>
+  (waypost.status().report as { connections: ConnectionsStatus }).connections.relays
+
+const directLinks = ({ waypost }: { waypost: Waypost }) =>
+  waypost.status().links.filter(({ via }) => via === 'direct').length
+
+/** Replaces each record that the client forwards with the records that `change` returns. */
+function tamper(relay: Waypost, change: (record: Uint8Array) => readonly Uint8Array[]): void {
+  const host = hostOf(relay, 'connections')
+  const { send } = host
+  host.send = async (to, bytes, options) => {
+    const frame = tryDecodeFrame(bytes)
+    if (frame?.kind !== 'relayFrom') return send(to, bytes, options)
+    for (const each of change(frame.bytes)) await send(to, encodeFrame({ ...frame, bytes: each }), options)
+  }
+}
+
+it('members without a direct path talk through a third one while the edge is down, even if it is hostile', {
+  tags: ['slow'],
+  timeout: 180_000,
+}, async () => {
+  const edge = await startEdge()
+  const [ada, bob] = [await member(edge, { webrtc: false }), await member(edge, { tcp: false })]
+  const relays = [await member(edge), await member(edge)]
+  await expect.poll(() => [ada, bob, ...relays].map(directLinks), patiently).toEqual([2, 2, 3, 3])
+  const sent: string[] = []
+  const say = (text: string) => {
+    sent.push(text)
+    return ada.chat.send(text, { to: bob.id, timeoutMs: 60_000 })
+  }
+
+  await edge.kill()
+  await say('sent as the edge dies')
+  await expect.poll(() => relaysOf(ada.waypost), patiently).toMatchObject([{ peer: bob.id }])
+  // A peer in this state has no grace period running, so it stays for as long as the relay works.
+  await expect
+    .poll(() => ada.room.peers.find(({ id }) => id === bob.id))
+    .toMatchObject({ state: 'connected', via: 'relay' })
+  await bob.chat.send('to everyone')
+  await expect.poll(() => ada.received).toEqual(['to everyone'])
+  const bytes = randomBytes(1_000_000)
+  const file = new Promise<File>((resolve) => bob.chat.on('file', (offer) => resolve(offer.accept())))
+  await ada.chat.sendFile(new Blob([bytes]), { to: bob.id })
+  expect(bytes.equals(await (await file).bytes())).toBe(true)
+
+  // The relay reads, corrupts and replays what it forwards. Later it forwards nothing at all.
+  const [hostile, honest] = relays[0]?.id === relaysOf(ada.waypost)[0]?.relay ? relays : relays.toReversed()
+  const seen: Uint8Array[] = []
+  let isDropping = false
+  tamper(hostile?.waypost as Waypost, (record) => {
+    seen.push(record.slice())
+    const corrupted = record.map((byte, at) => (at === record.length - 1 ? byte ^ 1 : byte))
+    return isDropping ? [] : [corrupted, record, ...seen.slice(-3)]
+  })
+  for (let count = 0; count < 5; count++) await say(`a secret ${count}`)
+  expect(seen.length).toBeGreaterThan(0)
+  expect(Buffer.concat(seen).includes('a secret')).toBe(false)
+  isDropping = true
+  await say('acknowledged only once Bob has it')
+  await expect.poll(() => bob.received).toEqual(sent)
+  expect(relaysOf(ada.waypost)).toMatchObject([{ relay: honest?.id }])
+
+  await edge.up()
+  await expect.poll(() => [ada, bob].flatMap(({ waypost }) => relaysOf(waypost)), patiently).toEqual([])
+  await say('through the edge again')
+  await expect.poll(() => bob.received).toEqual(sent)
+  expect(relays.flatMap(({ received }) => received)).toEqual(['to everyone', 'to everyone'])
+})
+
+it("relays between a user's two devices on a closed edge, and bounds what it holds for a receiver", {
+  tags: ['slow'],
+}, async () => {
+  const edge = await startEdge({ ...CLOSED, ACCESS_LEASE_MS: 60_000 })
+  const identity = { name: 'ada', secret: () => secretOf('ada') }
+  const device = (number: number) => ({
+    ...withAccess({ userId: 'ada' }),
+    identity,
+    directory: deviceDirectory(number),
+  })
+  const laptop = await member(edge, { ...device(1), webrtc: false })
+  const phone = await member(edge, { ...device(2), tcp: false })
+  const relay = await member(edge, withAccess({ userId: 'bob' }))
+  await expect.poll(() => [laptop, phone, relay].map(directLinks), patiently).toEqual([1, 1, 2])
+  const flood = encodeFrame({
+    kind: 'relayTo',
+    peer: keyOf(hostOf(phone.waypost, 'test').self),
+    bytes: new Uint8Array(60_000),
+  })
+  const floodAndCount = async (reason: string) => {
+    await hostOf(laptop.waypost, 'connections').send(hostOf(relay.waypost, 'test').self.id, flood)
+    return reportOf(relay.waypost).drops[reason] ?? 0
+  }
+  await expect.poll(() => floodAndCount('unknown-peer')).toBeGreaterThan(0) // It forwards nothing while the edge works.
+
+  await edge.kill()
+  await laptop.chat.send('hello', {
+    to: laptop.room.peers.find(({ id }) => id === phone.id) as Peer,
+    timeoutMs: 60_000,
+  })
+  await expect.poll(() => phone.received).toEqual(['hello'])
+
+  // From now on, the phone seems never to acknowledge what the relay forwards.
+  const host = hostOf(relay.waypost, 'connections')
+  const { send } = host
+  let heldBytes = 0
+  host.send = (to, bytes, options) => {
+    if (bytes.length < flood.length) return send(to, bytes, options)
+    heldBytes += bytes.length
+    return new Promise(() => {})
+  }
+  await expect.poll(() => floodAndCount('over-window'), patiently).toBeGreaterThan(3)
+  expect(heldBytes).toBeLessThanOrEqual(1_048_576)
+})
+
+it('ranks edges by what it measures, and puts a dead one last', { tags: ['slow'] }, async () => {
+  const edge = await startEdge()
+  const far = await FlakyProxy.before(edge.port)
+  onTestFinished(() => far.close())
+  far.slowDown({ delayMs: 250 })
+  const dead = `http://127.0.0.1:${await freePort()}`
+  const ranked = await rankEdges([dead, far.url, edge.url])
+  expect(ranked.map(({ url }) => url)).toEqual([edge.url, far.url, dead])
+  expect(ranked.map(({ reliability }) => reliability)).toEqual([1, 1, 0])
+  expect(ranked[1]?.latencyMs).toBeGreaterThan(400)
+  expect(ranked[0]?.bandwidthMbps).toBeGreaterThan(0)
+})

@@ -1,0 +1,151 @@
+// The choice of a relay among the members of a room, the reputation of relays, and what a relay agrees to forward.
+
+import { expect, it } from 'vitest'
+import { encodeFrame, type RelayOffer, tryDecodeFrame } from '../../protocol/connections/frames.ts'
+import {
+  RELAY_SILENCE_MS,
+  RELAY_TICK_MS,
+  RelayTable,
+  type RoomMember,
+} from '../../protocol/connections/relay-table.ts'
+import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
+
+const CUT_OFF: RoomMember = { rooms: ['lobby'], isCutOff: true, directMs: undefined }
+const DIRECT: RoomMember = { ...CUT_OFF, directMs: 20 }
+
+type Claims = Partial<Omit<RelayOffer, 'routes'> & Omit<RelayOffer['routes'][number], 'peer'>>
+
+/** We are `m`. We choose the relay to `y` and `z`, whereas `a` chooses its relay to us. The relays are `one` and `two`. */
+function scene(changes: Partial<ConnectionSettings> = {}, random = Math.random) {
+  const settings = { ...DEFAULTS, roomRelays: 'on' as const, ...changes }
+  const members = new Map(Object.entries({ a: CUT_OFF, z: CUT_OFF, one: DIRECT, two: DIRECT }))
+  const claims: Record<string, Claims> = { one: {}, two: {} }
+  const table = new RelayTable('m', settings)
+  table.region = 'weur'
+  let nowMs = 0
+  /** Lets time pass. Relays repeat their offers, and only the `working` ones deliver probes. */
+  const pass = (ms: number, working: readonly string[] = []) => {
+    for (const untilMs = nowMs + ms; nowMs < untilMs; nowMs += RELAY_TICK_MS) {
+      table.tick(new Map(members), nowMs, random)
+      for (const [relay, { region, load = 0, directMs = 20, kbps = 5_000 }] of Object.entries(claims)) {
+        const routes = ['a', 'y', 'z'].map((peer) => ({ peer, directMs, kbps }))
+        table.offered(relay, { kind: 'relayOffer', region, load, routes }, nowMs)
+      }
+      for (const circuit of table.circuits.values()) {
+        circuit.probedAtMs ??= nowMs
+        if (working.includes(circuit.relay)) table.answered(circuit)
+      }
+    }
+  }
+  const relayTo = (peer: string) => table.circuits.get(peer)?.relay
+  const request = (relay: string, peer: string) => table.requested(relay, peer, nowMs)
+  return { members, claims, table, request, pass, relayTo }
+}
+
+it.each<[string, Claims, Partial<RoomMember>]>([
+  ['is slower to reach', {}, { directMs: 80 }],
+  ['is further from the peer', { directMs: 80 }, {}],
+  ['had less bandwidth to us', {}, { bandwidthKbps: 500 }],
+  ['offers less bandwidth', { kbps: 500 }, {}],
+  ['is on another continent', { region: 'oc' }, {}],
+  ['is busier', { load: 0.5 }, {}],
+])('avoids the relay that %s', (_, claimed, measured) => {
+  const { members, claims, pass, relayTo } = scene()
+  claims.one = claimed
+  members.set('one', { ...DIRECT, ...measured })
+  pass(2_000)
+  expect(relayTo('z')).toBe('two')
+})
+
+it.each([
+  ['score', ['one', 'one']],
+  ['least-loaded', ['two', 'two']],
+  ['diverse', ['one', 'two']],
+  ['random', ['two', 'one']],
+] as const)('with the strategy %s, two circuits go through %j', (relayStrategy, expected) => {
+  const draws = [0.1, 0.9, 0.8, 0.2]
+  const { members, claims, pass, relayTo } = scene({ relayStrategy }, () => draws.shift() ?? 0)
+  Object.assign(claims, { one: { region: 'weur', load: 0.1 }, two: { region: 'enam' } })
+  members.set('y', CUT_OFF)
+  pass(2_000)
+  expect([relayTo('z'), relayTo('y')]).toEqual(expected)
+})
+
+it('replaces a relay that makes the best offer and delivers nothing, and halves its reputation', () => {
+  const { claims, table, pass, relayTo } = scene()
+  claims.one = { region: 'weur', directMs: 0, kbps: Number.POSITIVE_INFINITY }
+  pass(2_000, ['two'])
+  expect(table.circuits.get('z')).toMatchObject({ relay: 'one' })
+  pass(RELAY_SILENCE_MS + 120_000, ['two'])
+  expect([relayTo('z'), table.recordOf('one').reputation]).toEqual(['two', 0.25])
+  expect(table.recordOf('two').reputation).toBeGreaterThan(0.9)
+})
+
+it('still prefers the better reputation after a failure has stopped excluding a relay', () => {
+  const { members, pass, relayTo } = scene()
+  pass(2_000 + RELAY_SILENCE_MS)
+  members.set('z', DIRECT)
+  pass(120_000)
+  members.set('z', CUT_OFF)
+  pass(2_000)
+  expect(relayTo('z')).toBe('two')
+})
+
+it('replaces a relay that delivers the probes but loses a message', () => {
+  const { members, pass, relayTo } = scene()
+  members.set('z', { ...CUT_OFF, reliability: 1 })
+  pass(5_000, ['one', 'two'])
+  members.set('z', { ...CUT_OFF, reliability: 0.98 })
+  pass(1_000, ['one', 'two'])
+  expect(relayTo('z')).toBe('two')
+})
+
+it('tries the only relay again after it has failed', () => {
+  const { claims, table, pass } = scene()
+  delete claims.two
+  pass(20_000)
+  pass(2_000, ['one'])
+  expect(table.circuits.get('z')).toEqual({ relay: 'one' })
+})
+
+it('refuses forged requests for a stranger, for a reachable member, and from a relay that has just failed', () => {
+  const { members, request, pass, relayTo } = scene()
+  members.set('y', { ...CUT_OFF, isCutOff: false })
+  pass(1_000)
+  for (const peer of ['stranger', 'y']) request('one', peer)
+  request('stranger', 'a')
+  expect(['stranger', 'y', 'a'].map(relayTo)).toEqual([undefined, undefined, undefined])
+  request('one', 'a')
+  expect(relayTo('a')).toBe('one')
+  pass(RELAY_SILENCE_MS + 1_000)
+  for (const relay of ['one', 'two', 'one']) request(relay, 'a')
+  expect(relayTo('a')).toBe('two')
+})
+
+it('closes a circuit without blame when the edge is back, or when the peer has left', () => {
+  const { members, table, pass } = scene()
+  members.set('y', CUT_OFF)
+  pass(3_000, ['one'])
+  expect(table.circuits.size).toBe(2)
+  members.set('z', { ...CUT_OFF, isCutOff: false })
+  members.delete('y')
+  pass(1_000)
+  expect(table.circuits.size).toBe(0)
+  expect(table.recordOf('one').reputation).toBeGreaterThan(0.5)
+})
+
+it('offers only direct neighbours in a common room, and only during an outage', () => {
+  const { members, table, pass } = scene()
+  members.set('other', { ...DIRECT, rooms: ['secret'] })
+  pass(1_000)
+  expect(table.routesFor('one')).toEqual([{ peer: 'two', directMs: 20, kbps: DEFAULTS.peerForwardKbps }])
+  expect(['other', 'z', 'stranger'].flatMap((peer) => table.routesFor(peer))).toEqual([])
+  for (const peer of ['one', 'two']) members.set(peer, { ...DIRECT, isCutOff: false })
+  pass(1_000)
+  expect(table.routesFor('one')).toEqual([])
+})
+
+it.each(['oc', undefined] as const)('encodes an offer from the region %s', (region) => {
+  const frame: RelayOffer = { kind: 'relayOffer', load: 0.25, routes: [], region }
+  expect(tryDecodeFrame(encodeFrame(frame))).toEqual(frame)
+})

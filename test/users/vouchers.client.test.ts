@@ -1,0 +1,62 @@
+// An established peer vouches for newcomers at a real edge, which otherwise demands a proof of work for every pass.
+
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import type { Waypost } from '../../client/index.ts'
+import { listDevices, redeemVoucher, vouchFor } from '../../client/users/api.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
+import { codeOf, newRoom, openClient } from '../support/clients.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { CLOSED, withAccess } from '../support/tokens.ts'
+import { deviceDirectory, newUser, openUser } from '../support/users.ts'
+
+const VOUCHING = { FREE_PASSES_PER_HOUR: 0, VOUCHERS_PER_DAY: 2, VOUCH_AFTER_MS: 0, RATE_LIMIT_LOCAL: 'on' }
+/** This takes far longer than the joins below may take. */
+const HARD_WORK = { PROOF_OF_WORK_BITS: 22 }
+
+let edge: LocalEdge
+beforeAll(async () => {
+  edge = await LocalEdge.start()
+})
+afterAll(() => edge?.stop())
+
+async function openSponsor(): Promise<Waypost> {
+  const sponsor = await openClient(edge.url, { identity: newUser(), directory: deviceDirectory(1) })
+  await expect.poll(() => listDevices(sponsor)).toHaveLength(1)
+  return sponsor
+}
+
+it('refuses to vouch by default, and for an identity that is too new', async () => {
+  const [sponsor, { id }] = [await openSponsor(), await openClient(edge.url)]
+  await expect(vouchFor(sponsor, id)).rejects.toThrow('VOUCHERS_PER_DAY is 0')
+  await edge.restart({ VOUCHERS_PER_DAY: 2 })
+  await expect(vouchFor(sponsor, id)).rejects.toThrow('must have had a mailbox for 86400000 ms')
+})
+
+it('admits only the named newcomer without work, within a quota that more identities do not raise', async () => {
+  const [sponsor, accomplice] = [await openSponsor(), await openSponsor()]
+  await edge.restart({ ...VOUCHING, ...HARD_WORK })
+  const [newcomer, thief] = [await openClient(edge.url), await openClient(edge.url)]
+  const voucher = await vouchFor(sponsor, newcomer.id)
+  const forged = (fromBase64url(voucher) as Uint8Array).map((byte, at) => (at === 31 ? byte ^ 1 : byte))
+  await expect(redeemVoucher(thief, voucher)).rejects.toMatchObject({ code: 'not-allowed', cause: 'foreign' })
+  await expect(redeemVoucher(newcomer, toBase64url(forged))).rejects.toMatchObject({ cause: 'forged' })
+  await redeemVoucher(newcomer, voucher)
+  expect((await newcomer.join(newRoom())).state).toBe('connected')
+
+  await vouchFor(sponsor, thief.id)
+  await edge.restart({ ...VOUCHING, ...HARD_WORK })
+  expect(await codeOf(vouchFor(sponsor, thief.id))).toBe('quota')
+  expect(await codeOf(vouchFor(accomplice, thief.id))).toBe('quota')
+})
+
+it('does not replace the token on a closed edge, where the devices of a user share one quota', async () => {
+  await edge.restart({ ...CLOSED, ...VOUCHING })
+  const ada = newUser('ada')
+  const [laptop, phone] = [await openUser(edge.url, ada), await openUser(edge.url, ada, 2)]
+  const [guest, stranger] = [await openClient(edge.url, withAccess({})), await openClient(edge.url)]
+  await redeemVoucher(guest, await vouchFor(laptop, guest.id))
+  await redeemVoucher(stranger, await vouchFor(phone, stranger.id))
+  expect(await codeOf(guest.join(newRoom()))).toBe('none')
+  expect(await codeOf(stranger.join(newRoom()))).toBe('not-allowed')
+  expect(await codeOf(vouchFor(laptop, guest.id))).toBe('quota')
+})
