@@ -30,7 +30,10 @@ export async function gather(servers: readonly IceServer[]): Promise<Gathered> {
   const finished =
     urls.length > 0 &&
     (await probe({ iceServers: [{ urls }] }, (pc, done) => {
-      pc.onicecandidateerror = () => errors++
+      // On a network without IPv6, Chromium 156 reports an IPv6 lookup error for every server, although they all answer over IPv4.
+      pc.onicecandidateerror = ({ address }) => {
+        if (!address?.includes(':')) errors++
+      }
       pc.onicecandidate = ({ candidate }) => {
         if (candidate === null) return done()
         const { type, address, port, foundation } = candidate

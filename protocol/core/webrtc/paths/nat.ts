@@ -22,7 +22,7 @@ export interface Gathered {
   readonly candidates: readonly Candidate[]
   /** True if gathering completed in time, meaning that every server answered or refused. */
   readonly finished: boolean
-  /** How many servers the browser reported as unreachable. */
+  /** How many servers the browser reported as unreachable over IPv4. */
   readonly errors: number
   /** How many STUN servers were asked. */
   readonly servers: number
