@@ -58,7 +58,7 @@ const CLIENTS: Kind<true, string | readonly string[], ConnectOptions, Waypost, u
  * user who is signed in. A new `identity` creates a new client. Call it once, near the root of your app, and pass the client down.
  *
  * `state` is `closed` after a sign-out in any tab, or once this device has been removed. `useStatus` tells whether the client is online.
- * Use the `signOut` of the status, which also works when there is no open client.
+ * Use the `signOut` of the status, which also works when there is no open client, but then needs `discardUnsent`.
  *
  * @example
  * const [waypost, { error }] = useWaypost('/edge', { token: () => fetch('/api/token'), identity: user.id })
@@ -71,9 +71,11 @@ export function useWaypost(
   const signOut: Waypost['signOut'] = async (how) => {
     if (waypost !== undefined) return waypost.signOut(how)
     const name = typeof options?.identity === 'string' ? options.identity : options?.identity?.name
-    if (edge === undefined || name === undefined || status.error?.code === 'signed-out') return
-    // A removed device can never send its work, so there is nothing to wait for.
-    if (how?.discardUnsent || status.error?.code === 'device-removed') return identities.forget(name)
+    if (name === undefined)
+      throw new WaypostError('closed', 'there is no open client or identity to sign out')
+    if (status.state === 'closed' && !(await identities.list()).some((each) => each.name === name)) return
+    // Even a removed device must ask, because the removal is only an edge's word.
+    if (how?.discardUnsent) return identities.forget(name)
     throw new WaypostError('unsent-work', 'the client is not open, so it cannot check for unsent work')
   }
   return [waypost, { ...status, signOut }]

@@ -295,6 +295,9 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
       return link?.via ?? 'relay'
     }
     const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
+    if (link?.access?.userId && !options.isUnordered)
+      limits.timeoutMs =
+        (await (await this.loadFeatures())?.extensions.checkRecipient?.(link.id, limits)) ?? limits.timeoutMs
     return link?.send(options.isUnordered ? 'replies' : 'control', bytes, limits) ?? this.#unreachable(to)
   }
 

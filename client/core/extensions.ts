@@ -22,6 +22,14 @@ export interface Extensions extends DirectExtensions, SignOutHooks {
   hasPredecessor?(): boolean
   /** Returns true if this client remembers another key for the user. The peer then counts as having no user, whatever the edge says. */
   hasOtherKey?(userId: string | undefined, id: string): boolean
+  /**
+   * Called before a message or request of the client's own channels takes a link to a user. Rejects if it must not, and otherwise resolves to
+   * what is left of `timeoutMs`. Calls for one peer settle in order.
+   */
+  checkRecipient?(
+    peer: PeerId,
+    limits: { timeoutMs: number; signal?: AbortSignal | undefined },
+  ): Promise<number>
   /** Implements `room.addMedia`. Resolves to a function that stops sharing the stream. */
   addMedia?(room: Room, stream: MediaStream, to: To | undefined): Promise<() => void>
   /** Returns true while the feature has latency-sensitive traffic that does not pass through the links. */

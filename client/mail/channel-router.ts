@@ -229,8 +229,13 @@ class ChannelRouter implements MessageRouter {
       this.#progress.set(`${to} ${id}`, progress)
       return this.#send(to, this.#endpointOf(to, userId) !== undefined, message, userId)
     }
+    // The tab may belong to a device that its user has removed, so the user's remaining devices get the message instead.
+    const mailInstead = (error: WaypostError) =>
+      error.cause === 'device-removed'
+        ? this.#waitFor(this.#send(to, false, message), () => to, message, deadlineMs)
+        : Promise.reject(error)
     const sending = isForTab
-      ? this.#port.sendByLink(message.to, data, options)
+      ? this.#port.sendByLink(message.to, data, options).catch(mailInstead)
       : this.#send(to, this.#endpointOf(to, userId) !== undefined, message, userId).catch(readdress)
     const call = isForTab ? sending : this.#waitFor(sending, () => to, message, deadlineMs)
     const progress: Progress = { channel, call, userId: userId ?? endpoint?.access?.userId }

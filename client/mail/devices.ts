@@ -3,23 +3,15 @@
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
-import { type DeviceAddress, deviceAddress } from '../../protocol/mail/mailbox/devices.ts'
+import { MAIL_DEVICE_CACHE_MS, MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
+import type { DeviceList } from '../../protocol/mail/mailbox/devices.ts'
 import { wallClockMs } from '../core/index.ts'
 import type { MailServers } from './mailboxes.ts'
 
-/**
- * How long a peer's device list is cached for messages sent over a link. Fetching the list for every message would cost more than
- * sending the message.
- */
-const MAIL_DEVICE_CACHE_MS = 60_000
-
-/** A peer's device addresses, or undefined if the edge did not answer. */
-type Addresses = readonly DeviceAddress[] | undefined
-
 interface Lookup {
   readonly requestedAtMs: number
-  readonly addresses: Promise<Addresses>
+  /** Resolves to undefined if the edge did not answer. */
+  readonly list: Promise<DeviceList | undefined>
   /** Whether the peer has several devices, counting one that has just been removed. Falls back to the last known answer if this lookup fails. */
   readonly hasSeveral: Promise<boolean>
   /** The latest answer received so far, from this lookup or an earlier one. */
@@ -38,8 +30,8 @@ export class DeviceDirectory {
    * Returns the peer's devices, from a list that was requested after `sentAtMs`. Messages that are queued together share one
    * request.
    */
-  async addressesOf(peer: PeerId, sentAtMs: number): Promise<Addresses> {
-    return (await this.#since(peer, sentAtMs)?.addresses) ?? this.#lookUp(peer).addresses
+  async listOf(peer: PeerId, sentAtMs: number): Promise<DeviceList | undefined> {
+    return (await this.#since(peer, sentAtMs)?.list) ?? this.#lookUp(peer).list
   }
 
   hasSeveral(peer: PeerId): Promise<boolean> {
@@ -62,24 +54,23 @@ export class DeviceDirectory {
 
   #lookUp(peer: PeerId): Lookup {
     const { hasSeveral: before = false, knownAnswer } = this.#lookups.get(peer) ?? {}
-    const addresses = this.#fetch(peer)
-    const hasSeveral = addresses.then(async (all) => {
-      const isMailOnly = this.#servers().apis.some((api) => api.isMailOnly.get(peer))
-      lookup.knownAnswer = all === undefined ? await before : all.length > 1 || isMailOnly
+    const list = this.#fetch(peer)
+    const hasSeveral = list.then(async (got) => {
+      lookup.knownAnswer = got ? got.devices.length > 1 || got.isMailOnly === true : await before
       return lookup.knownAnswer
     })
-    const lookup: Lookup = { requestedAtMs: wallClockMs(), addresses, hasSeveral, knownAnswer }
+    const lookup: Lookup = { requestedAtMs: wallClockMs(), list, hasSeveral, knownAnswer }
 
     this.#lookups.set(peer, lookup)
     return lookup
   }
 
-  async #fetch(peer: PeerId): Promise<Addresses> {
+  async #fetch(peer: PeerId): Promise<DeviceList | undefined> {
     const { apis, areAll } = this.#servers()
     for (const api of apis) {
-      const devices = await api.getDevices(peer)
-      if (devices?.length !== 0) return devices?.map((device) => deviceAddress(peer, device))
+      const list = await api.getDevices(peer)
+      if (list?.devices.length !== 0) return list
     }
-    return areAll ? [peer] : undefined
+    return areAll ? { devices: [peer] } : undefined
   }
 }

@@ -12,6 +12,7 @@ import { Queue } from '../../protocol/core/base/queue.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { openEnvelope } from '../../protocol/mail/crypto/decryption.ts'
 import type { MailDrop } from '../../protocol/mail/crypto/drops.ts'
+import { withProof } from '../../protocol/mail/crypto/session-record.ts'
 import { type MailPart, type MailReceipt, tryDecodeContent } from '../../protocol/mail/envelope-content.ts'
 import {
   MAIL_INBOX_BYTES_MAX,
@@ -162,7 +163,7 @@ export class Inbox {
 
 export interface ReaderListener {
   /** The contents of these envelopes have been committed, so the mailbox can delete them. */
-  stored(envelopeIds: readonly Uint8Array[]): void
+  stored(envelopeIds: readonly Uint8Array[], unreadableIds: readonly Uint8Array[]): void
   receipt(from: PeerId, receipt: MailReceipt): void
   owesReceipts(to: PeerId): void
   dropped(reason: DropReason | MailDrop): void
@@ -190,6 +191,7 @@ interface Batch {
   readonly messages: InboxMessage[]
   readonly receipts: { readonly from: PeerId; readonly receipt: MailReceipt }[]
   readonly senders: Set<PeerId>
+  readonly unreadable: Uint8Array[]
 }
 
 export class EnvelopeReader {
@@ -302,7 +304,13 @@ export class EnvelopeReader {
   }
 
   async #readBatch(envelopes: readonly ReceivedEnvelope[]): Promise<void> {
-    const batch: Batch = { changes: new Map(), messages: [], receipts: [], senders: new Set() }
+    const batch: Batch = {
+      changes: new Map(),
+      messages: [],
+      receipts: [],
+      senders: new Set(),
+      unreadable: [],
+    }
     for (const envelope of envelopes) await this.#open(envelope, batch)
     this.#state.ids.save(batch.changes)
     while (!(await this.#commit(batch.changes))) {
@@ -310,7 +318,10 @@ export class EnvelopeReader {
       await sleep(RETRY_MS)
     }
     if (this.#isClosed) return
-    this.#listener.stored(envelopes.map(({ id }) => id.slice()))
+    this.#listener.stored(
+      envelopes.map(({ id }) => id.slice()),
+      batch.unreadable,
+    )
     for (const { from, receipt } of batch.receipts) this.#listener.receipt(from, receipt)
     for (const peer of batch.senders) this.#listener.owesReceipts(peer)
     this.#inbox.add(batch.messages)
@@ -335,8 +346,9 @@ export class EnvelopeReader {
     const opened = await openEnvelope(state.suite, me, received.envelope.slice(), wallClockMs())
     if (opened.kind === 'drop') {
       // A replay is normal: we read the envelope before, but our acknowledgement was lost.
-      if (opened.reason !== 'replayed') this.#listener.dropped(opened.reason)
-      return
+      if (opened.reason === 'replayed') return
+      batch.unreadable.push(received.id.slice())
+      return this.#listener.dropped(opened.reason)
     }
     const from = peerIdText(opened.from)
     const content = tryDecodeContent(opened.content)
@@ -344,8 +356,11 @@ export class EnvelopeReader {
     if (!state.has(address) && !state.makeRoom(batch.changes)) return this.#listener.dropped('too-much-held')
     const peer = state.peer(address)
     const accessKey = content?.accessKey?.slice() ?? peer.accessKey
+    const sessionRecord = await withProof(state.suite, opened.sessionRecord, content?.proof)
+    const confirmed = content?.receipts?.map(({ id }) => toBase64url(id)) ?? []
+    const unconfirmed = peer.unconfirmed.filter(({ id }) => !confirmed.includes(id))
     state.setPrekeys(opened.prekeys, batch.changes)
-    state.setPeer(address, { ...peer, sessionRecord: opened.sessionRecord, accessKey }, batch.changes)
+    state.setPeer(address, { ...peer, sessionRecord, accessKey, unconfirmed }, batch.changes)
     // The session is updated even for a blocked peer, so that its mail can still be decrypted after it is unblocked. A blocked peer gets no
     // receipt.
     if (await this.#outlet.isBlocked(from)) return this.#listener.dropped('stranger')

@@ -4,6 +4,7 @@ import { hostOf, type Waypost } from '../core/index.ts'
 import { usersOf } from '../users/index.ts'
 import { routerOf } from './channel-router.ts'
 import type { MailStatus } from './mail.ts'
+import { recipientCheck } from './removed-devices.ts'
 
 export type { MailStatus }
 
@@ -20,6 +21,7 @@ declare module '../core/index.ts' {
  */
 export async function openMail(waypost: Waypost): Promise<void> {
   const host = hostOf(waypost, 'mail')
+  host.extend({ checkRecipient: recipientCheck(host) })
   if (!host.isPersistent) return
   const router = routerOf(host)
   try {

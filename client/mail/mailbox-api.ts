@@ -15,8 +15,8 @@ import {
   type MailRefusal,
   type PutRequest,
 } from '../../protocol/mail/frames.ts'
-import { MAIL_DEVICES_MAX, MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
-import { type DeviceAddress, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
+import { MAIL_DEVICES_MAX, MAIL_PEERS_MAX, MAIL_UNREADABLE_MAX } from '../../protocol/mail/limits.ts'
+import { type DeviceAddress, type DeviceList, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
 import { type EdgeAccess, type EdgeRequest, edgeErrorOf, refusalError } from '../core/index.ts'
 
 /**
@@ -48,17 +48,17 @@ interface Answer {
 }
 
 export class MailboxApi {
-  /** True for a peer that has just removed a device, which a link might still lead to. */
-  readonly isMailOnly = new BoundedMap<PeerId, boolean>(MAIL_PEERS_MAX)
   readonly #edge: EdgeAccess
   readonly #denied: (error: WaypostError) => void
+  readonly #ownQuery: string
   readonly #closing = new AbortController()
   /** Each peer's first device. Requests for it omit the device id, which saves the edge a lookup. */
   readonly #firstDevices = new BoundedMap<PeerId, PeerId | undefined>(MAIL_PEERS_MAX)
   #requests = new AbortController()
 
-  /** `denied` is called when a closed edge or the application's `token()` refuses the user. */
-  constructor(edge: EdgeAccess, denied: (error: WaypostError) => void = () => {}) {
+  /** `denied` is called when a closed edge or the application's `token()` refuses the user. `ownQuery` identifies this device. */
+  constructor(edge: EdgeAccess, denied: (error: WaypostError) => void = () => {}, ownQuery = '') {
+    this.#ownQuery = ownQuery
     this.#denied = denied
     this.#edge = edge
   }
@@ -118,10 +118,9 @@ export class MailboxApi {
   }
 
   /** Returns undefined if the edge does not answer. */
-  async getDevices(peer: PeerId): Promise<readonly PeerId[] | undefined> {
-    const { devices, first, isMailOnly } = (await this.#request(peer, 'devices'))?.body ?? {}
+  async getDevices(peer: PeerId): Promise<DeviceList | undefined> {
+    const { devices, first, unreadable, ...rest } = (await this.#request(peer, 'devices'))?.body ?? {}
     if (!Array.isArray(devices)) return undefined
-    this.isMailOnly.set(peer, isMailOnly === true)
     const valid = [...new Set<unknown>(devices)].filter(
       (id): id is PeerId => typeof id === 'string' && isPeerId(id),
     )
@@ -129,7 +128,13 @@ export class MailboxApi {
       peer,
       valid.find((id) => id === first),
     )
-    return valid.slice(0, MAIL_DEVICES_MAX)
+    const ids = Array.isArray(unreadable) ? unreadable.slice(-MAIL_UNREADABLE_MAX) : []
+    return { ...rest, devices: valid.slice(0, MAIL_DEVICES_MAX), unreadable: ids }
+  }
+
+  /** Lets the senders of these envelopes find out that we could not decrypt them. If this fails, their next envelope is reported. */
+  reportUnreadable(owner: DeviceAddress, ids: readonly Uint8Array[]): void {
+    void this.#request(owner, `messages/${ids.map(toBase64url).join()}?unreadable=1`, { method: 'DELETE' })
   }
 
   /** Publishes this client's prekeys, and rejects if that fails. */
@@ -157,8 +162,10 @@ export class MailboxApi {
   async #request(mailbox: DeviceAddress, path: string, init: EdgeRequest = {}): Promise<Answer | undefined> {
     const signal = AbortSignal.any([this.#closing.signal, this.#requests.signal])
     const { peer, device } = splitAddress(mailbox)
-    const isFirst = device === peer || (init.method !== 'PUT' && device === this.#firstDevices.get(peer))
-    const query = isFirst ? '' : `${path.includes('?') ? '&' : '?'}device=${device}`
+    const isFirst = device === peer || device === this.#firstDevices.get(peer)
+    const isOwn = init.method === 'PUT' || init.method === 'DELETE'
+    const which = isOwn ? this.#ownQuery : isFirst ? '' : `device=${device}`
+    const query = which && `${path.includes('?') ? '&' : '?'}${which}`
     try {
       const response = await this.#edge.fetch(`v1/mailboxes/${peer}/${path}${query}`, { ...init, signal })
       const bytes = await readStream(response.body, MAIL_RESPONSE_BYTES_MAX)

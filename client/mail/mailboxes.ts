@@ -6,7 +6,6 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
-import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { mailSubprotocols } from '../../protocol/mail/frames.ts'
 import { MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../../protocol/mail/limits.ts'
 import { MailboxClient, type ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
@@ -77,11 +76,13 @@ export class Mailboxes {
   readonly #listener: MailboxesListener
   readonly #mailboxes = new Map<EdgeAccess, Mailbox>()
   readonly #mailState: MailState
+  readonly #ownQuery: string
   #refreshTimer: ReturnType<typeof setInterval> | undefined
   #isStarted = false
   #isClosed = false
 
-  constructor(host: FeatureHost, state: MailState, listener: MailboxesListener) {
+  constructor(host: FeatureHost, state: MailState, ownQuery: string, listener: MailboxesListener) {
+    this.#ownQuery = ownQuery
     this.#mailState = state
     this.#host = host
     this.#listener = listener
@@ -117,9 +118,10 @@ export class Mailboxes {
     for (const { connection } of this.#mailboxes.values()) connection?.socket.networkChanged()
   }
 
-  /** Acknowledges envelopes that are now stored on this device, so that the mailboxes delete them. */
-  delete(ids: readonly Uint8Array[]): void {
-    for (const { connection } of this.#mailboxes.values()) {
+  /** Acknowledges envelopes that are now stored on this device, so that the mailboxes delete them, and reports the unreadable ones. */
+  delete(ids: readonly Uint8Array[], unreadable: readonly Uint8Array[]): void {
+    for (const { connection, api } of this.#mailboxes.values()) {
+      if (unreadable.length > 0) api.reportUnreadable(this.#mailState.address, unreadable)
       connection?.client.ack(ids.filter((id) => connection.client.held.has(toBase64url(id))))
       connection?.client.flush()
     }
@@ -167,7 +169,7 @@ export class Mailboxes {
     const { configured } = this.#host.edges
     const denied = (error: WaypostError) =>
       edge === this.#host.edges.working[0] && this.#listener.denied(error)
-    const api = new MailboxApi(edge, denied)
+    const api = new MailboxApi(edge, denied, this.#ownQuery)
     const published = edge === configured[0] ? undefined : PUBLISHED + toBase64url(utf8(edge.url.href))
     const mailbox: Mailbox = {
       edge,
@@ -183,10 +185,9 @@ export class Mailboxes {
     return mailbox
   }
 
-  #connect(mailbox: Mailbox, takeovers = 0): void {
-    mailbox.ended = undefined
+  #connect(mailbox: Mailbox): void {
     const socket: FeatureSocket = mailbox.edge.createSocket({
-      path: `v1/mailboxes/${this.#host.self.id}?device=${peerIdText(this.#mailState.device)}`,
+      path: `v1/mailboxes/${this.#host.self.id}?${this.#ownQuery}`,
       subprotocols: (pass) => mailSubprotocols(client.connecting(), pass),
       received: (bytes) => client.receive(bytes),
       passWanted: () => client.requestPass(),
@@ -197,10 +198,6 @@ export class Mailboxes {
         )
         const problem = socket.cause ?? `the connection to the mailbox ended: ${reason}`
         markLost(mailbox, reason === 'superseded' ? 'superseded' : 'failed', problem)
-        // A user's device is never evicted while it is in use, so someone is posing as this one. We keep taking the mailbox back.
-        if (reason !== 'superseded' || this.#host.waypost.userId === undefined) return
-        const atMs = nowMs() + backoffMs(takeovers, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS)
-        mailbox.nextPublication = setAlarm(atMs, () => this.#connect(mailbox, takeovers + 1))
       },
     })
     const client = new MailboxClient(socket, {

@@ -24,6 +24,7 @@ import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
+  MAIL_DEVICES_WAIT_MS,
   MAIL_LINK_STALL_MS,
   MAIL_MESSAGE_BYTES_MAX,
   MAIL_PEERS_MAX,
@@ -51,12 +52,6 @@ import type { MailedMessage, MailTabs } from './tabs.ts'
  */
 const MAIL_OUTBOX_MESSAGES_MAX = 1_000
 const MAIL_OUTBOX_BYTES_MAX = 32 * MIB
-
-/**
- * How long the first message to a peer waits for that peer's device list before it is sent over the link
- * anyway.
- */
-export const DEVICES_WAIT_MS = 2_000
 
 /**
  * How many messages a flow keeps for the link after the mailbox of a connected peer has stored them. They cover the time that a receipt
@@ -322,7 +317,7 @@ export class MessageSender {
 
   async #prepare(flow: Flow, message: MailedMessage): Promise<void> {
     flow.state = 'preparing'
-    await withDeadline(this.#devices.hasSeveral(flow.to), DEVICES_WAIT_MS, () => {})
+    await withDeadline(this.#devices.hasSeveral(flow.to), MAIL_DEVICES_WAIT_MS, () => {})
     // Ignore storage failures: nothing can be mailed then either, and the status reports the problem.
     const stored = await unreadMessages(this.#storage, message).catch(() => [])
     const earlier = stored.filter(

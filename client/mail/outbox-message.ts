@@ -5,8 +5,8 @@ import { contentMax } from '../../protocol/mail/crypto/envelope.ts'
 import {
   ACCESS_KEY_SECTION_BYTES,
   type Content,
-  type MailReceipt,
   PART_OVERHEAD_BYTES,
+  PROOF_SECTION_BYTES,
   RECEIPT_BYTES,
   RECEIPTS_OVERHEAD_BYTES,
 } from '../../protocol/mail/envelope-content.ts'
@@ -14,11 +14,12 @@ import { MAIL_ENVELOPE_BYTES_MAX, MAIL_RECEIPTS_MAX } from '../../protocol/mail/
 import type { Storage } from '../core/index.ts'
 import { type Changes, OUT, type OutRecord, outName, packOut, unpackOut, unreadName } from './storage.ts'
 
-/** Maximum size of a part, chosen so that it fits in an envelope together with receipts and an access key. */
+/** Maximum size of a part, chosen so that it fits in an envelope together with receipts, an access key and a proof. */
 const PART_BYTES_MAX =
   (contentMax('first', MAIL_ENVELOPE_BYTES_MAX) as number) -
   PART_OVERHEAD_BYTES -
   ACCESS_KEY_SECTION_BYTES -
+  PROOF_SECTION_BYTES -
   RECEIPTS_OVERHEAD_BYTES -
   MAIL_RECEIPTS_MAX * RECEIPT_BYTES
 
@@ -43,21 +44,16 @@ export function partsOf(data: Uint8Array): readonly Uint8Array[] {
   return parts
 }
 
-/** Returns the content of each envelope. The first one also carries the receipts and the access key. */
-export function contentsOf(
-  id: string,
-  { record, parts }: OutboxMessage,
-  receipts: readonly MailReceipt[],
-  accessKey: Uint8Array | undefined,
-): Content[] {
+/** Returns the content of each envelope. The first one also carries the `extras`, such as receipts. */
+export function contentsOf(id: string, { record, parts }: OutboxMessage, extras: Content): Content[] {
   const bytes = fromBase64url(id.replace(COPY_SUFFIX, '')) as Uint8Array
   const { sentAtMs } = record
   const [first, ...more] = parts
-  if (first === undefined) return [{ receipts, accessKey }]
-  if (more.length === 0) return [{ message: { id: bytes, sentAtMs, data: first }, receipts, accessKey }]
+  if (first === undefined) return [extras]
+  if (more.length === 0) return [{ message: { id: bytes, sentAtMs, data: first }, ...extras }]
   return parts.map((part, index) => {
     const section = { part: { id: bytes, sentAtMs, index, count: parts.length, bytes: part } }
-    return index === 0 ? { ...section, receipts, accessKey } : section
+    return index === 0 ? { ...section, ...extras } : section
   })
 }
 

@@ -2,15 +2,15 @@
 // into the mailbox of each of the peer's devices. Every step is committed to storage before it has any effect outside this device, so a
 // restart resumes where the last run stopped.
 
-import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { Bundle } from '../../protocol/mail/crypto/prekey-publication.ts'
-import { nextKind, seal } from '../../protocol/mail/crypto/session-record.ts'
+import { abandonSessions, deviceProof, seal } from '../../protocol/mail/crypto/session-record.ts'
 import { encodeContent } from '../../protocol/mail/envelope-content.ts'
 import { ENVELOPE_ID_BYTES, type MailRefusal } from '../../protocol/mail/frames.ts'
-import { MAIL_RECEIPTS_MAX } from '../../protocol/mail/limits.ts'
-import type { DeviceAddress } from '../../protocol/mail/mailbox/devices.ts'
+import { MAIL_RECEIPTS_MAX, MAIL_UNREADABLE_MAX } from '../../protocol/mail/limits.ts'
+import { type DeviceAddress, type DeviceList, deviceAddress } from '../../protocol/mail/mailbox/devices.ts'
 import {
   type OutboxEffect,
   type OutboxFailure,
@@ -304,19 +304,38 @@ export class Outbox {
    */
   async #recipientsOf(record: OutRecord): Promise<Recipients | 'no-mailbox' | 'later' | WaypostError> {
     const { to, isMessage, sentAtMs } = record
-    const addresses = isMessage
-      ? await this.#devices.addressesOf(to, sentAtMs)
-      : this.#state.devicesWithAccessKey(to)
+    const list = await this.#devices.listOf(to, isMessage ? sentAtMs : 0)
+    const listed = list?.devices.map((device) => deviceAddress(to, device as PeerId))
+    const addresses = isMessage ? listed : this.#state.devicesWithAccessKey(to)
     if (addresses === undefined) return 'later'
     const recipients: Recipients = new Map()
     let why: 'no-mailbox' | 'later' | WaypostError = 'no-mailbox'
     for (const address of addresses.filter((address) => address !== this.#state.address)) {
+      if (list !== undefined) await this.#reviewSessions(address, record, list)
       const bundle = await this.#access.fetchBundle(address)
       if (bundle === 'unreachable') return 'later'
       if (typeof bundle !== 'string' && !(bundle instanceof WaypostError)) recipients.set(address, bundle)
       else if (why !== 'later') why = bundle
     }
     return recipients.size > 0 ? recipients : why
+  }
+
+  /**
+   * Applies what the device list says to our sessions with one device. After a removal, a session that the peer began may be a thief's. If
+   * the device could not decrypt one of our envelopes, that message has failed, and we start again from the device's prekeys.
+   */
+  #reviewSessions(address: DeviceAddress, record: OutRecord, list: DeviceList): Promise<void> {
+    return this.#state.update((changes) => {
+      const peer = this.#state.peer(address)
+      const lost = peer.unconfirmed.filter(({ envelopeId }) => list.unreadable?.includes(envelopeId))
+      if (lost.length === 0 && (peer.sessionRecord.isStrict || !list.removal)) return
+      const strict = { ...peer.sessionRecord, isStrict: true }
+      const sessionRecord = lost.length > 0 ? abandonSessions(strict, wallClockMs()) : strict
+      const unconfirmed = peer.unconfirmed.filter((one) => !lost.includes(one))
+      this.#state.setPeer(address, { ...peer, sessionRecord, unconfirmed }, changes)
+      for (const { id } of lost)
+        this.#listener.failed(id, { ...record, isMessage: id !== '' }, 'refused', undefined)
+    })
   }
 
   /**
@@ -333,19 +352,24 @@ export class Outbox {
     const sessions: { address: DeviceAddress; before: PeerState; after: PeerState }[] = []
     for (const [address, bundle] of recipients) {
       const before = state.peer(address)
-      const accessKey = this.#accessKeyFor(address, message.record.isMessage)
-      let { sessionRecord } = before
-      for (const [i, content] of contentsOf(id, message, receipts, accessKey).entries()) {
+      // A peer to whom we only ever send receipts does not get our access key, and so still needs a proof of work. Others get it every
+      // time, because someone who posed as this device may have given them a wrong one.
+      const hasOurKey = before.hasOurKey || message.record.isMessage
+      const accessKey = hasOurKey ? state.accessKey : undefined
+      let { sessionRecord, unconfirmed } = before
+      const proof = await deviceProof(state.suite, sessionRecord, wallClockMs())
+      for (const [i, content] of contentsOf(id, message, { receipts, accessKey, proof }).entries()) {
         const options = { nowMs: wallClockMs(), bundle: i === 0 ? bundle : undefined }
         const sealed = await seal(state.suite, me, sessionRecord, encodeContent(content), options)
         sessionRecord = sealed.sessionRecord
         envelopes.push(sealed.envelope)
+        const envelopeId = toBase64url(
+          (await state.suite.hash.sha256(sealed.envelope)).subarray(0, ENVELOPE_ID_BYTES),
+        )
+        const sent = { envelopeId, id: message.record.isMessage ? id : '' }
+        unconfirmed = [...unconfirmed, sent].slice(-MAIL_UNREADABLE_MAX)
       }
-      sessions.push({
-        address,
-        before,
-        after: { ...before, sessionRecord, sentKey: accessKey ?? before.sentKey },
-      })
+      sessions.push({ address, before, after: { ...before, sessionRecord, hasOurKey, unconfirmed } })
     }
     const encrypted: OutboxMessage = {
       record: {
@@ -376,18 +400,6 @@ export class Outbox {
     this.#bytes += bytesOf(encrypted) - bytesOf(message)
     this.#messages.set(id, encrypted)
     return envelopes.length
-  }
-
-  /**
-   * Returns our access key if the peer needs it. A peer to whom we only ever send receipts does not get it, and so still needs a proof of
-   * work to write to our mailbox.
-   */
-  #accessKeyFor(to: DeviceAddress, isMessage: boolean): Uint8Array | undefined {
-    const { accessKey } = this.#state
-    const { sessionRecord, sentKey } = this.#state.peer(to)
-    if (!isMessage && sentKey === undefined) return undefined
-    const hasAnswered = nextKind(sessionRecord, wallClockMs()) !== 'first'
-    return hasAnswered && sentKey !== undefined && equalBytes(accessKey, sentKey) ? undefined : accessKey
   }
 
   // ---- putting -------------------------------------------------------------------------------------------------

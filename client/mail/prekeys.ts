@@ -26,7 +26,7 @@ interface Publication {
 }
 
 export class PrekeyPublisher {
-  /** The signed prekey that the mailbox has reported. Someone who posed as this device may have replaced ours. */
+  /** The signed prekey that the mailbox has reported. We may not have its secret, for example after our storage was restored. */
   reported: Uint8Array | undefined
   readonly #state: MailState
   readonly #api: MailboxApi

@@ -98,7 +98,7 @@ async function mailboxOf(waypost: Waypost, caller: string) {
     throw new TypeError(`${caller}: only a client with an \`identity\` can receive mail`)
   return {
     edges: host.edges.configured,
-    path: `v1/mailboxes/${host.self.id}/push?device=${await usersOf(waypost).deviceId()}`,
+    path: `v1/mailboxes/${host.self.id}/push?${await usersOf(waypost).deviceQuery()}`,
   }
 }
 

@@ -203,7 +203,14 @@ export class MailState {
       ...newSessionRecord(parsePeerId(peer), wallClockMs()),
       mailbox: parsePeerId(device),
     })
-    return this.#peers.get(id) ?? { sessionRecord: fresh(), accessKey: undefined, sentKey: undefined }
+    return (
+      this.#peers.get(id) ?? {
+        sessionRecord: fresh(),
+        accessKey: undefined,
+        hasOurKey: false,
+        unconfirmed: [],
+      }
+    )
   }
 
   /**
@@ -232,7 +239,7 @@ export class MailState {
    */
   makeRoom(changes: Changes): boolean {
     if (this.#peers.size < MAIL_PEERS_MAX) return true
-    const unanswered = [...this.#peers].filter(([, { sentKey }]) => sentKey === undefined)
+    const unanswered = [...this.#peers].filter(([, { hasOurKey }]) => !hasOurKey)
     // An entry without a session holds only an access key from a link. Such entries cost a stranger nothing to create, so they are
     // evicted first.
     const [id] =

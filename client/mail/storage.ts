@@ -97,8 +97,10 @@ export const { pack: packIn, unpack: unpackIn } = format(IN_RECORD)
 const PEER_RECORD = t.record({
   /** The peer's access key, with which we can write to its mailbox without a proof of work. */
   accessKey: optionalKey,
-  /** The access key to our own mailbox that we last sent to the peer. */
-  sentKey: optionalKey,
+  /** True once we have sent the peer the access key to our own mailbox. */
+  hasOurKey: t.flag,
+  /** The latest envelopes that no receipt has confirmed, each with the outbox id of its message, or '' if it has only receipts. */
+  unconfirmed: t.list(t.record({ envelopeId: t.sized(t.text), id: t.sized(t.text) }), { count: t.u8 }),
   sessionRecord: SESSION_RECORD,
 })
 export type PeerState = t.Infer<typeof PEER_RECORD>

@@ -96,16 +96,26 @@ export class Users {
     return user && { ...user, note: user.note === undefined ? undefined : fromBase64url(user.note) }
   }
 
-  /** Resolves to the id of this device. All tabs of the identity share it, and it is not included in backups. */
+  /** Resolves to the id of this device, which is the hash of its key. All tabs of the identity share it. */
   async deviceId(): Promise<PeerId> {
+    return peerIdText(await this.#host.suite.hash.sha256(await this.#deviceKey()))
+  }
+
+  /** Resolves to the query with which this device proves to the edge that a mailbox is its own. */
+  async deviceQuery(): Promise<string> {
+    return `device=${await this.deviceId()}&deviceKey=${toBase64url(await this.#deviceKey())}`
+  }
+
+  /** This random secret is not included in backups, and the user's other devices never learn it. */
+  async #deviceKey(): Promise<Uint8Array> {
     const { storage, suite } = this.#host
     const known = await storage.get('device')
-    if (known !== undefined) return peerIdText(known)
+    if (known !== undefined) return known
     const unlock = await storage.lock('device')
     try {
-      const id = (await storage.get('device')) ?? suite.random(PEER_ID_BYTES)
-      await storage.commit(new Map([['device', id]]))
-      return peerIdText(id)
+      const key = (await storage.get('device')) ?? suite.random(PEER_ID_BYTES)
+      await storage.commit(new Map([['device', key]]))
+      return key
     } finally {
       unlock()
     }
@@ -113,10 +123,11 @@ export class Users {
 
   /** Removes a device at all edges, and resolves to whether any of them had listed it. This client stays open, even if it is that device. */
   async removeDevice(id: string): Promise<boolean> {
-    this.#isRemovingSelf ||= id === (await this.deviceId())
+    const isSelf = id === (await this.deviceId())
+    this.#isRemovingSelf ||= isSelf
     const init = { method: 'DELETE', withNewToken: true }
     const removals = this.#host.edges.configured.map((edge) =>
-      request<{ wasListed: boolean }>(edge, `v1/devices/${id}`, init),
+      request<{ wasListed: boolean }>(edge, `v1/devices/${id}${isSelf ? '?isSelf=1' : ''}`, init),
     )
     await Promise.allSettled(removals)
     const answers = await Promise.all(removals).catch((error) => {

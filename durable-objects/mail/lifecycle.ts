@@ -30,8 +30,10 @@ export function storedDevices({ kv }: DurableObjectStorage): readonly ListedDevi
 const REMOVALS_KEY = 'removals'
 const REMOVED_MAX = 64
 
+export const storedRemovals = ({ kv }: DurableObjectStorage) => kv.get<Removals>(REMOVALS_KEY) ?? NO_REMOVALS
+
 export function storedSlot(storage: DurableObjectStorage, id: string, device: NewDevice) {
-  return slotFor(storedDevices(storage), id, device, Date.now(), storage.kv.get<Removals>(REMOVALS_KEY))
+  return slotFor(storedDevices(storage), id, device, Date.now(), storedRemovals(storage))
 }
 
 /** Adds a device or updates its last-seen time. `hasEvicted` is true if the device took over another device's slot. */
@@ -47,18 +49,18 @@ export function storeDevice(storage: DurableObjectStorage, id: string, device: N
 }
 
 /** Returns the slot that the device had, or -1 if it is not listed. */
-export function storeRemoval(storage: DurableObjectStorage, id: string, issuedAtMs: number): number {
+export function storeRemoval(storage: DurableObjectStorage, id: string, issuedAtMs: number, isSelf: boolean) {
   const devices = storedDevices(storage)
   const slot = devices.findIndex((device) => device.id === id)
-  if (slot < 0 || devices[slot]?.isRemoved) return slot
-  storage.kv.put(
-    DEVICES_KEY,
-    devices.with(slot, { ...(devices[slot] as ListedDevice), isRemoved: true, seenAtMs: Date.now() }),
-  )
-  const { ids, tokensFromMs } = storage.kv.get<Removals>(REMOVALS_KEY) ?? NO_REMOVALS
+  // A device that has signed itself out may still be hostile, so removing it again counts as a removal.
+  if (slot < 0) return slot
+  const removed = { ...(devices[slot] as ListedDevice), isRemoved: true, seenAtMs: Date.now() }
+  storage.kv.put(DEVICES_KEY, devices.with(slot, removed))
+  const { ids, tokensFromMs, atMs } = storedRemovals(storage)
   storage.kv.put(REMOVALS_KEY, {
-    ids: [...ids, id].slice(-REMOVED_MAX),
+    ids: [...new Set([...ids, id])].slice(-REMOVED_MAX),
     tokensFromMs: Math.max(tokensFromMs, issuedAtMs),
+    atMs: isSelf ? atMs : Date.now(),
   })
   return slot
 }

@@ -38,6 +38,7 @@ import {
   tryDecodeMail,
   tryDecodePutRequest,
 } from '../../protocol/mail/frames.ts'
+import { MAIL_UNREADABLE_MAX } from '../../protocol/mail/limits.ts'
 import { type MailboxSettings, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
 import { SEQ_LIMIT } from '../../protocol/mail/mailbox/cursor.ts'
 import { type MailboxAddress, type NewDevice, parseMailboxName } from '../../protocol/mail/mailbox/devices.ts'
@@ -72,6 +73,7 @@ import {
   SEEN_PRECISION_MS,
   storeDevice,
   storedDevices,
+  storedRemovals,
   storedSlot,
   storeRemoval,
 } from './lifecycle.ts'
@@ -116,6 +118,8 @@ const BUSY_RETRY_MS = 250
 const PAID_PREKEYS_KEY = 'paidPrekeyBytes'
 /** The storage key that marks the mailbox of a replaced identity. */
 const REPLACED_KEY = 'isReplaced'
+/** The storage key, in an identity's first mailbox, for the ids of envelopes that its devices could not decrypt. */
+const UNREADABLE_KEY = 'unreadable'
 
 export class RelayMailbox extends SocketObject<MailboxEnv> {
   protected readonly className = 'RelayMailbox'
@@ -320,6 +324,18 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return this.#owner.opened ? storedDevices(this.ctx.storage) : []
   }
 
+  /** Returns everything that senders are told about the identity. */
+  listing() {
+    const unreadable = this.ctx.storage.kv.get<string[]>(UNREADABLE_KEY) ?? []
+    return { all: this.devices(), removedAtMs: storedRemovals(this.ctx.storage).atMs, unreadable }
+  }
+
+  async noteUnreadable(ids: readonly string[], payer?: Payer): Promise<void> {
+    if (!this.#owner.opened || !(await this.#budget.tryToPay(payer, ownerCost(1)))) return
+    const all = [...this.listing().unreadable, ...ids]
+    this.ctx.storage.kv.put(UNREADABLE_KEY, all.slice(-MAIL_UNREADABLE_MAX))
+  }
+
   async addDevice(id: string, payer?: Payer, device: NewDevice = {}) {
     const slot = storedSlot(this.ctx.storage, id, device)
     if (typeof slot === 'string') return slot
@@ -336,8 +352,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return storeDevice(this.ctx.storage, id, device, Date.now())
   }
 
-  removeDevice(id: string, issuedAtMs: number): number {
-    return storeRemoval(this.ctx.storage, id, issuedAtMs)
+  removeDevice(id: string, issuedAtMs: number, isSelf: boolean): number {
+    return storeRemoval(this.ctx.storage, id, issuedAtMs, isSelf)
   }
 
   /** Called when this mailbox's device has been removed. Closes its socket, and deletes everything that was stored for it. */
@@ -349,13 +365,6 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     const firstPage = () => this.#machine.page(undefined, Infinity, Date.now())?.envelopes ?? []
     for (let page = firstPage(); page.length > 0; page = firstPage())
       if (!this.deleteEnvelopes(page.map(({ id }) => id))) throw this.#storeError
-  }
-
-  /** Makes the owner connect again with a new token. One-time prekeys are dropped, because a device cannot tell whether they are its own. */
-  tokensRevoked(): void {
-    for (const socket of this.sockets.all.keys()) this.sockets.close(socket, 'lease-ended')
-    const head = this.#owner.prekeyHead()
-    if (head !== undefined) this.#owner.publish(head, [], false)
   }
 
   /** Called when another of the owner's devices takes over this mailbox. */

@@ -44,7 +44,7 @@ function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void })
   const [signInAgain, signingIn] = useAction(async () => {
     if (!isRemoved) return onSignedOut()
     // The edge never admits a removed device again. Without its data, this browser counts as a new device.
-    await deleteData()
+    await deleteData({ discardUnsent: true })
     // A device that was away during its removal hears of it only after the user has signed in again.
     if ((await fetch('/api/token')).ok) retry()
     else onSignedOut()

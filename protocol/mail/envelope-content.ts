@@ -39,14 +39,17 @@ export interface Content {
    * sending device.
    */
   readonly device?: PeerId | undefined
+  /** Shows that the sending device also knows another session with the recipient (see `deviceProof`). */
+  readonly proof?: Uint8Array | undefined
 }
 
-const SECTION = { message: 1, part: 2, receipts: 3, accessKey: 4, device: 5 } as const
+const SECTION = { message: 1, part: 2, receipts: 3, accessKey: 4, device: 5, proof: 6 } as const
 const STATES = { delivered: 1, read: 2, failed: 3 } as const
 const SECTION_BYTES = 5
 /** Bytes that a part adds to its data: the section header, the id, the time, the index and the count. */
 export const PART_OVERHEAD_BYTES = SECTION_BYTES + MESSAGE_ID_BYTES + 8 + 4
 export const ACCESS_KEY_SECTION_BYTES = SECTION_BYTES + ACCESS_KEY_BYTES
+export const PROOF_SECTION_BYTES = SECTION_BYTES + 32
 export const RECEIPTS_OVERHEAD_BYTES = SECTION_BYTES
 export const RECEIPT_BYTES = 1 + MESSAGE_ID_BYTES
 
@@ -60,19 +63,15 @@ const RECEIPTS = t.list(t.record({ state: t.code(STATES), id: messageId }))
 const ACCESS_KEY = t.bytes(ACCESS_KEY_BYTES)
 const SECTIONS = t.list(t.record({ type: t.u8, body: t.sized(t.rest, t.u32) }))
 
-export function encodeContent({
-  message,
-  part,
-  receipts,
-  accessKey,
-  device,
-}: Content): Uint8Array<ArrayBuffer> {
+export function encodeContent(content: Content): Uint8Array<ArrayBuffer> {
+  const { message, part, receipts, accessKey, device, proof } = content
   const to = new Writer(256)
   if (message) t.sized(MESSAGE, t.u32).write(message, to.u8(SECTION.message))
   if (part) t.sized(PART, t.u32).write(part, to.u8(SECTION.part))
   if (receipts?.length) t.sized(RECEIPTS, t.u32).write(receipts, to.u8(SECTION.receipts))
   if (accessKey) t.sized(ACCESS_KEY, t.u32).write(accessKey, to.u8(SECTION.accessKey))
   if (device) t.sized(peerIdCodec, t.u32).write(device, to.u8(SECTION.device))
+  if (proof) t.sized(t.rest, t.u32).write(proof, to.u8(SECTION.proof))
   return to.done()
 }
 
@@ -90,6 +89,7 @@ export function tryDecodeContent(bytes: Uint8Array): Content | undefined {
         for (const receipt of t.decode(RECEIPTS, body)) receipts.push(receipt)
       else if (type === SECTION.accessKey) content.accessKey = t.decode(ACCESS_KEY, body)
       else if (type === SECTION.device) content.device = t.decode(peerIdCodec, body)
+      else if (type === SECTION.proof) content.proof = body
     }
     return receipts.length > 0 ? { ...content, receipts } : content
   })

@@ -118,6 +118,18 @@ export const MAIL_DEVICES_MAX = 4
  * measured up to the last time that any of the identity's devices was seen.
  */
 export const MAIL_DEVICE_IDLE_MS = 30 * 24 * 3_600_000
+/**
+ * How long a peer's device list is cached for messages sent over a link. Fetching the list for every message would cost more than
+ * sending the message.
+ */
+export const MAIL_DEVICE_CACHE_MS = 60_000
+/** How long a message waits for the peer's device list before it is sent over the link anyway. */
+export const MAIL_DEVICES_WAIT_MS = 2_000
+/**
+ * How many ids of undecryptable envelopes the edge lists for an identity, and how many ids of unconfirmed envelopes a sender remembers
+ * for each device. Both keep the latest ones.
+ */
+export const MAIL_UNREADABLE_MAX = 64
 
 /** The size of an access key, which an owner gives to its contacts. */
 export const ACCESS_KEY_BYTES = 32

@@ -296,7 +296,7 @@ describe('a client with ten thousand unknown senders', () => {
     const state = await MailState.open(suite, { id, key }, storage, suite.random(32))
     const friend = peerIdText(suite.random(32))
     const changes: Changes = new Map()
-    state.setPeer(friend, { ...state.peer(friend), sentKey: suite.random(32) }, changes)
+    state.setPeer(friend, { ...state.peer(friend), hasOurKey: true }, changes)
     for (let n = 0; n < MAIL_PEERS_MAX + 10; n++) {
       const stranger = peerIdText(suite.random(32))
       expect(state.makeRoom(changes)).toBe(true)

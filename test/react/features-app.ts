@@ -64,10 +64,11 @@ function Failing() {
 
 /** Its identity secret comes from a server that fails at first. */
 function Account({ edge, name = '' }: Props) {
-  const [waypost, { state, error }] = hooks.useWaypost(edge, {
+  const [waypost, { state, error, signOut }] = hooks.useWaypost(edge, {
     identity: { name, secret: () => fetch(`/secret/${name}`) },
   })
-  Object.assign(globalThis, { waypost })
+  const [, idle] = hooks.useWaypost(undefined, { identity: name })
+  Object.assign(globalThis, { waypost, signOut, signOutWithoutEdge: idle.signOut })
   return button(`${state} ${error?.code}`, () => waypost?.signOut())
 }
 
@@ -80,7 +81,8 @@ function Devices({ edge, name = '' }: Props) {
   const [isOnline] = hooks.useStatus(waypost, ({ online }) => online)
   const [devices, list] = hooks.useDevices(waypost)
   const text = waypost ? `${isOnline} ${list.error ? 'failed' : devices?.length}` : `${state} ${error?.code}`
-  return button(text, () => signOut().then(retry))
+  Object.assign(globalThis, { signOut })
+  return button(text, () => signOut({ discardUnsent: true }).then(retry))
 }
 
 const COMPONENTS = { Notes, News, Owner, Failing, Account, Devices }

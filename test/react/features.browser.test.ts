@@ -97,8 +97,10 @@ describe('a component', { tags: ['slow'] }, () => {
     const ada = await page.evaluate('waypost.id')
     await render('Account', 'bob')
     await expect.poll(async () => (await page.evaluate('waypost?.id')) ?? ada).not.toBe(ada)
+    expect(await page.evaluate('signOutWithoutEdge().catch(({ code }) => code)')).toBe('unsent-work')
     await page.click('button')
     await shows('closed signed-out')
+    expect(await page.evaluate('signOut()')).toBeUndefined()
   })
 
   it('reloads the devices after an outage, and signs a removed device out and in again', async () => {
@@ -127,6 +129,7 @@ describe('a component', { tags: ['slow'] }, () => {
     await shows()
     await render('Devices', userId)
     await shows('closed device-removed')
+    expect(await page.evaluate('signOut().catch(({ code }) => code)')).toBe('unsent-work')
     await page.click('button')
     await shows('true 2')
   })

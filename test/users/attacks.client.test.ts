@@ -6,15 +6,9 @@ import { type Access, createToken } from '../../client/token.ts'
 import { findUser, removeDevice, replaceIdentity } from '../../client/users/api.ts'
 import { usersOf } from '../../client/users/index.ts'
 import { Users } from '../../client/users/users.ts'
-import { utf8 } from '../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
-import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
-import { mailSubprotocols } from '../../protocol/mail/frames.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
-import { passFor } from '../support/passes.ts'
 import { reportOf } from '../support/report.ts'
 import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
 import { closeCodeOf, newUser, openUser, secretOf, withOutage } from '../support/users.ts'
@@ -70,50 +64,6 @@ it('sends no mail over the link of a removed device that is still in a room', as
   await removeDevice(laptop, await deviceOf(phone))
   await ada.channel('dm').send('secret', { to: { userId: bobId } })
   expect(stolen).toEqual([])
-  await expect.poll(() => received).toEqual([['secret', adaId]])
-})
-
-it('ends a thief who poses as another device, and that device repairs its prekeys', {
-  tags: ['slow'],
-}, async () => {
-  const [adaId, bobId] = [newUser('ada'), newUser('bob')]
-  const [ada, laptop, phone] = [await open(adaId), await open(bobId), await open(bobId, 2)]
-  const [laptopId, tablet] = [await deviceOf(laptop), await open(bobId, 3)]
-  await laptop.close()
-  const posing = vi.spyOn(Users.prototype, 'deviceId').mockResolvedValue(laptopId)
-  const thief = await open(bobId, 4, await fixedToken(bobId))
-  posing.mockRestore()
-  await removeDevice(tablet, await deviceOf(phone))
-  await expect.poll(() => mailState(thief)).toBe('failed')
-  const received = inboxOf(await open(bobId))
-  await ada.channel('dm').send('secret', { to: { userId: bobId } })
-  await expect.poll(() => received).toEqual([['secret', adaId]])
-})
-
-it('takes its mailbox back from a thief without a reload', async () => {
-  const [adaId, bobId] = [newUser('ada'), newUser('bob')]
-  const [ada, laptop] = [await open(adaId), await open(bobId)]
-  // A socket that has never sent anything sees its closing so late that it reconnects anyway.
-  const received = inboxOf(laptop)
-  await ada.channel('dm').send('before', { to: { userId: bobId } })
-  await expect.poll(() => [received.length, reportOf(laptop).mail?.inbox]).toEqual([1, 0])
-  received.length = 0
-  const token = toBase64url(utf8(await createToken(TOKEN_SECRET, { userId: bobId })))
-  const hello = {
-    kind: 'hello',
-    version: WIRE_VERSION,
-    envelopes: 1,
-    bytes: 1,
-    cursor: new Uint8Array(),
-  } as const
-  const thief = new WebSocket(
-    `${edge.url.replace('http', 'ws')}/v1/mailboxes/${laptop.id}?device=${await deviceOf(laptop)}`,
-    mailSubprotocols(hello, `${await passFor(parsePeerId(laptop.id))}.${token}`),
-  )
-  const refusal = new Promise((resolve) => thief.addEventListener('close', ({ reason }) => resolve(reason)))
-  expect(await refusal).toContain('superseded')
-  await expect.poll(() => mailState(laptop)).toBe('open')
-  await ada.channel('dm').send('secret', { to: { userId: bobId } })
   await expect.poll(() => received).toEqual([['secret', adaId]])
 })
 

@@ -2,8 +2,9 @@
 // mailbox id as its subject. Senders need no pass, because each envelope carries its own proof.
 
 import { audienceOf } from '../../protocol/core/admission/pass-request.ts'
+import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
   type DeviceRefusal,
   type ListedDevice,
@@ -19,7 +20,7 @@ import type {
 } from '../../protocol/mail/mailbox/types.ts'
 import type { Subscription } from '../../protocol/mail/push.ts'
 import { passCheck } from '../core/admission-context.ts'
-import type { EdgeContext, Env, LeaseStub, Namespace, PeerAccess } from '../core/feature.ts'
+import type { EdgeContext, Env, LeaseStub, Namespace, PeerAccess, Route } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 
@@ -44,15 +45,16 @@ export interface MailboxStub extends LeaseStub {
   draw(request: PrekeyDraw): Promise<PrekeyDrawResult | undefined>
   setAccess(rules: AccessRules, payer: Payer): Promise<void>
   devices(): Promise<readonly ListedDevice[]>
+  listing(): Promise<{ all: readonly ListedDevice[]; removedAtMs: number | undefined; unreadable: string[] }>
+  noteUnreadable(ids: readonly string[], payer: Payer): Promise<void>
   addDevice(
     id: string,
     payer: Payer,
     device?: NewDevice,
   ): Promise<{ readonly slot: number; readonly hasEvicted: boolean } | DeviceRefusal>
   /** Returns the slot that the device had, or -1. */
-  removeDevice(id: string, issuedAtMs: number): Promise<number>
+  removeDevice(id: string, issuedAtMs: number, isSelf: boolean): Promise<number>
   vacate(reason: 'device-removed' | 'identity-replaced'): Promise<void>
-  tokensRevoked(): Promise<void>
   deletePrekeys(): Promise<void>
   subscribe(subscription: Subscription | null): Promise<void>
 }
@@ -60,6 +62,10 @@ export interface MailboxStub extends LeaseStub {
 export const mailboxQuery = {
   network: s.networkName,
   device: s.described("One of the owner's devices. Default: the first", s.peerId),
+  deviceKey: s.described(
+    "The secret whose SHA-256 is the device's id. A user's own requests need it",
+    s.base64urlOf(32),
+  ),
 }
 
 export const OWNER: PeerAccess = { right: 'mail', owner: (c) => parsePeerId(c.req.param('id') ?? '') }
@@ -83,6 +89,22 @@ export async function deviceMailbox(c: EdgeContext): Promise<MailboxStub | undef
   if (device === undefined) return stub
   const slot = (await stub.devices()).findIndex(({ id, isRemoved }) => id === device && !isRemoved)
   return slot < 0 ? undefined : mailboxOf(c, slot).stub
+}
+
+/**
+ * Makes a route of a mailbox's owner refuse a user who does not have the key of that mailbox's device. All of a user's devices have the
+ * identity's key, so without this check a stolen device could read another's envelopes or replace its prekeys.
+ */
+export function withDeviceCheck(route: Route): Route {
+  const handler: Route['handler'] = async (c) => {
+    if (c.get('userId') === undefined) return route.handler(c)
+    const device = c.req.query('device') ?? (await mailboxOf(c).stub.devices())[0]?.id
+    const key = fromBase64url(c.req.query('deviceKey') ?? '') ?? new Uint8Array()
+    const isOwn =
+      device === undefined || device === peerIdText(await (await passCheck(c.env)).hash.sha256(key))
+    return isOwn ? route.handler(c) : refuse(c, 403, 'not-allowed', "this needs the device's `deviceKey`")
+  }
+  return route.access === OWNER ? { ...route, handler } : route
 }
 
 export function refuseUnknownDevice(c: EdgeContext): Response {

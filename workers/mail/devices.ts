@@ -41,12 +41,9 @@ export const devices: DeviceStore = {
     return devices.add(c, owner, device, false)
   },
   async remove(c, owner, device, reason) {
-    const slot = await mailbox(c, owner).removeDevice(device, c.get('access')?.issuedAt?.getTime() ?? 0)
+    const revokedAtMs = c.get('access')?.issuedAt?.getTime() ?? 0
+    const slot = await mailbox(c, owner).removeDevice(device, revokedAtMs, c.req.query('isSelf') === '1')
     if (slot >= 0) await mailbox(c, owner, slot).vacate(reason)
-    if (reason !== 'device-removed' || c.get('userId') === undefined) return
-    // A thief may have opened any of the mailboxes, by posing as its device.
-    const all = await mailbox(c, owner).devices()
-    await Promise.all(all.map((_, each) => mailbox(c, owner, each).tokensRevoked()))
   },
   async retire(c, owner) {
     // The first mailbox takes the requests that name no device, so it must refuse them even if its own device was removed earlier.

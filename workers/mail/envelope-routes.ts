@@ -15,6 +15,7 @@ import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import {
   deviceMailbox,
+  mailboxOf,
   mailboxQuery,
   OWNER,
   proofOfWorkAudience,
@@ -101,7 +102,7 @@ export const envelopeRoutes: Routes = {
         }),
       ),
     },
-    query: mailboxQuery,
+    query: { ...mailboxQuery, unreadable: s.described('Tell senders that decryption failed', s.only('1')) },
     responses: {
       200: s.json('The number of envelopes deleted', s.object({ deleted: s.count }, 'DeletedEnvelopes')),
     },
@@ -194,6 +195,8 @@ async function deleteEnvelopes(c: EdgeContext): Promise<Response> {
 
   const stub = await deviceMailbox(c)
   if (stub === undefined) return refuseUnknownDevice(c)
+  if (c.req.query('unreadable'))
+    await mailboxOf(c).stub.noteUnreadable(ids.map(toBase64url), await payerOf(c))
   const deleted = await stub.deleteEnvelopes(ids)
   if (deleted === undefined)
     return refuse(c, 500, 'internal', 'the mailbox could not delete the envelopes; try again')

@@ -3,6 +3,7 @@
 import { MAILBOX_SETTINGS } from '../../protocol/mail/mailbox/config.ts'
 import { PUSH_SETTINGS } from '../../protocol/mail/push.ts'
 import type { EdgeFeature } from '../core/feature.ts'
+import { withDeviceCheck } from './admission.ts'
 import { devices } from './devices.ts'
 import { envelopeRoutes } from './envelope-routes.ts'
 import { mailboxRoutes } from './mailbox-routes.ts'
@@ -10,10 +11,12 @@ import { pushRoutes } from './push-routes.ts'
 
 export type { MailboxStub } from './admission.ts'
 
+const routes = Object.entries({ ...mailboxRoutes, ...envelopeRoutes, ...pushRoutes })
+
 export const mail: EdgeFeature = {
   name: 'mail',
   objects: { MAILBOXES: 'RelayMailbox' },
   devices,
   settings: { ...MAILBOX_SETTINGS, ...PUSH_SETTINGS },
-  routes: { ...mailboxRoutes, ...envelopeRoutes, ...pushRoutes },
+  routes: Object.fromEntries(routes.map(([name, route]) => [name, withDeviceCheck(route)])),
 }

@@ -78,6 +78,8 @@ const DeviceList = s.object(
     isMailOnly: s.optional(
       s.described('A removed device may still be in rooms, so do not use links', s.flag),
     ),
+    removal: s.optional(s.described('Whether one device has removed another', s.oneOf(['recent', 'past']))),
+    unreadable: s.described('The latest envelopes that a device could not decrypt', s.list(s.base64url)),
     first: s.described('The device that is used when a request does not name one', s.nullable(s.peerId)),
   },
   'DeviceList',
@@ -193,11 +195,16 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
 }
 
 async function listDevices(c: EdgeContext): Promise<Response> {
-  const all = await mailboxOf(c).stub.devices()
-  const body: s.TypeOf<typeof DeviceList> = { devices: activeDevices(all), first: all[0]?.id ?? null }
+  const { all, removedAtMs, unreadable } = await mailboxOf(c).stub.listing()
+  const body: s.TypeOf<typeof DeviceList> = {
+    devices: activeDevices(all),
+    first: all[0]?.id ?? null,
+    unreadable,
+  }
   const sinceMs = Date.now() - leaseLifetimeMs(Infinity, c.get('settings').ACCESS_LEASE_MS) - MINUTE_MS
   const isMailOnly = c.get('access') && all.some(({ isRemoved, seenAtMs }) => isRemoved && seenAtMs > sinceMs)
-  return c.json(isMailOnly ? { ...body, isMailOnly } : body)
+  const removal = removedAtMs && (c.get('access') && removedAtMs > sinceMs ? 'recent' : 'past')
+  return c.json({ ...body, isMailOnly: isMailOnly || removal === 'recent' || undefined, removal })
 }
 
 const PUBLICATION_ERRORS: Readonly<Record<PrekeyDrop, HttpRefusal>> = {

@@ -138,7 +138,7 @@ const routes: Routes = {
     access: {},
     priority: 'high',
     path: { id: s.peerId },
-    query,
+    query: { ...query, isSelf: s.described('The caller is this device, and is signing out', s.only('1')) },
     responses: { 200: s.json('The device is no longer listed', s.object({ wasListed: s.flag })) },
     errors: { 403: ['token-stale'] },
     handler: removeDevice,

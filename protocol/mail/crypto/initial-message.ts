@@ -98,7 +98,7 @@ export async function initiateSession(
   const { root, chain } = await firstTurn(suite.hash, unsigned.secret, transcript)
   return {
     id: transcript.slice(0, SESSION_ID_BYTES),
-    isInitiator: true,
+    isVerified: true,
     peerCreatedAtMs: 0,
     turn: 0,
     root,
@@ -154,7 +154,7 @@ export async function acceptSession(
   const { root, chain } = await firstTurn(suite.hash, initialMessage.secret, transcript)
   const session: Session = {
     id,
-    isInitiator: false,
+    isVerified: false,
     // Without the upper bound, a session with a timestamp in the far future would be preferred over every session that follows it.
     peerCreatedAtMs: Math.max(1, Math.min(initialMessage.createdAtMs, nowMs + MAIL_CLOCK_SKEW_MS)),
     turn: 0,

@@ -26,6 +26,8 @@ export const BOX_ADDRESS = utf8('waypost/1 mail address')
 export const BOX_INTRODUCTION = utf8('waypost/1 mail introduction')
 /** Label for the transcript that the sender signs. The first 16 bytes of the transcript's hash are the session id. */
 export const TRANSCRIPT = utf8('waypost/1 mail transcript')
+/** Label for the hash with which a device shows, in one session, that it also knows another. */
+export const DEVICE_PROOF = utf8('waypost/1 mail device proof')
 
 /** Labels for deriving the root key and chain key of a session's first turn from the introduction's secret. */
 export const FIRST_ROOT = utf8('waypost/1 mail first root')

@@ -22,7 +22,7 @@ import {
   writeOutside,
 } from './envelope.ts'
 import { addressBox, encapsulated, initiateSession, introductionBox, type Sender } from './initial-message.ts'
-import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
+import { DEVICE_PROOF, SEAL_BODY, SEAL_HEADER } from './labels.ts'
 import { MAILBOX_BYTES } from './layout.ts'
 import type { Bundle } from './prekey-publication.ts'
 import { nextSendingKey, type SendingStep, tagOf } from './ratchet.ts'
@@ -38,7 +38,13 @@ export type { SessionRecord } from './session.ts'
 export function newSessionRecord(peer: Uint8Array, nowMs: number): SessionRecord {
   if (peer.length !== PEER_ID_BYTES)
     throw new RangeError(`a peer id must have ${PEER_ID_BYTES} bytes, not ${peer.length}`)
-  return { peer, createdAtMs: Math.max(1, Math.floor(nowMs)), mailbox: undefined, sessions: [] }
+  return {
+    peer,
+    createdAtMs: Math.max(1, Math.floor(nowMs)),
+    mailbox: undefined,
+    isStrict: false,
+    sessions: [],
+  }
 }
 
 /**
@@ -47,9 +53,10 @@ export function newSessionRecord(peer: Uint8Array, nowMs: number): SessionRecord
  * Sessions in which the peer has sent a message are preferred. Of these, we only consider the ones that belong to the peer's newest
  * session record, because a peer that lost its state no longer has the sessions of its older records. If several remain, both sides
  * pick the one with the smallest id. If the peer has not sent anything yet, we use the session that we started, for as long as its
- * introduction is valid.
+ * introduction is valid. A strict record leaves out all sessions that are not verified.
  */
-export function sessionToSendOn({ sessions }: SessionRecord, nowMs: number): Session | undefined {
+export function sessionToSendOn(record: SessionRecord, nowMs: number): Session | undefined {
+  const sessions = record.sessions.filter(({ isVerified }) => isVerified || !record.isStrict)
   const createdAtMs = Math.max(...sessions.map(({ peerCreatedAtMs }) => peerCreatedAtMs))
   const received = sessions.filter(
     ({ peerCreatedAtMs }) => peerCreatedAtMs > 0 && peerCreatedAtMs === createdAtMs,
@@ -62,6 +69,40 @@ export function sessionToSendOn({ sessions }: SessionRecord, nowMs: number): Ses
 function isLess(one: Uint8Array, other: Uint8Array): boolean {
   const at = one.findIndex((byte, i) => byte !== other[i])
   return at >= 0 && (one[at] ?? 0) < (other[at] ?? 0)
+}
+
+/**
+ * Returns the proof to include in our next message, if there is another session that the peer may trust. Only the two sides of a session
+ * know its id, so the proof shows that the same device is in both. Without it, two strict peers would each send only in their own session,
+ * and neither session's ratchet would advance.
+ */
+export async function deviceProof({ hash }: Suite, record: SessionRecord, nowMs: number) {
+  const used = sessionToSendOn(record, nowMs)
+  const other = record.sessions.find((one) => one !== used && one.receiving.length > 0)
+  return used && other && hash.sha256(DEVICE_PROOF, other.id, used.id)
+}
+
+/** Marks the session that has just received a message as verified, if the message's proof refers to a verified session. */
+export async function withProof({ hash }: Suite, record: SessionRecord, proof: Uint8Array | undefined) {
+  const [used, ...others] = record.sessions as [Session, ...Session[]]
+  for (const { id, isVerified } of others)
+    if (proof && isVerified && equalBytes(proof, await hash.sha256(DEVICE_PROOF, id, used.id)))
+      return { ...record, sessions: [{ ...used, isVerified: true }, ...others] }
+  return record
+}
+
+/**
+ * Stops sending in the existing sessions, after the peer has failed to decrypt a message. Their keys are kept for messages that are still
+ * on their way to us. The later creation time makes the peer prefer the session that we begin next.
+ */
+export function abandonSessions(record: SessionRecord, nowMs: number): SessionRecord {
+  const sessions = record.sessions.map((session) => ({ ...session, isVerified: false }))
+  return {
+    ...record,
+    sessions,
+    isStrict: true,
+    createdAtMs: Math.max(record.createdAtMs + 1, Math.floor(nowMs)),
+  }
 }
 
 /** Returns true if the next `seal` starts a session. */

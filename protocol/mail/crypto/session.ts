@@ -82,7 +82,11 @@ export type SendingPhase = Extract<t.Infer<typeof PHASE>, { kind: 'sending' }>
 
 const SESSION = t.record({
   id: copied(SESSION_ID_BYTES),
-  isInitiator: t.flag,
+  /**
+   * True if the other side is known to be the device that owns the mailbox, and not just someone with the identity's key. That holds for a
+   * session that we began with the mailbox's prekeys, and for one in which the peer has sent a `deviceProof`.
+   */
+  isVerified: t.flag,
   /** The creation time of the peer's session record, or 0 until the peer has sent a message in this session. */
   peerCreatedAtMs: t.u48,
   /** The number of the latest turn, whether it is ours or the peer's. */
@@ -104,6 +108,8 @@ export const SESSION_RECORD = t.prefixed(
     createdAtMs: t.u48,
     /** The id of the peer's mailbox, from its latest introduction. */
     mailbox: maybe(copied(MAILBOX_BYTES)),
+    /** If true, we send only in verified sessions. We still receive in all of them. */
+    isStrict: t.flag,
     /** The most recently used session comes first. */
     sessions: listOf(SESSION),
   }),

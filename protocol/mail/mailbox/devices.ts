@@ -50,6 +50,18 @@ export interface Removals {
   readonly ids: readonly string[]
   /** A new device needs a token from this time or later. The Worker refuses older tokens too, but only after its cache has expired. */
   readonly tokensFromMs: number
+  /** When a device was last removed by another one. A device that signs out does not count. */
+  readonly atMs?: number | undefined
+}
+
+/** What a sender learns about an identity before it encrypts a message. */
+export interface DeviceList {
+  readonly devices: readonly string[]
+  readonly isMailOnly?: boolean
+  /** Set if one device has ever removed another. It is `recent` while the removed device may still be in rooms. */
+  readonly removal?: 'recent' | 'past'
+  /** The ids of the latest envelopes that a device could not decrypt. */
+  readonly unreadable?: readonly string[]
 }
 
 export const NO_REMOVALS: Removals = { ids: [], tokensFromMs: 0 }

@@ -1,0 +1,191 @@
+// Tests that mail reaches a user's honest devices, and only those, after a thief has posed as one of them or its storage was restored.
+
+// @module-tag slow
+
+import { cpSync, rmSync } from 'node:fs'
+import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
+import type { Waypost } from '../../client/index.ts'
+import { MailboxApi } from '../../client/mail/mailbox-api.ts'
+import { MailState } from '../../client/mail/state.ts'
+import { createToken } from '../../client/token.ts'
+import { removeDevice } from '../../client/users/api.ts'
+import { usersOf } from '../../client/users/index.ts'
+import { Users } from '../../client/users/users.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import { HEAD_BYTES, ONE_TIME_BYTES } from '../../protocol/mail/crypto/prekey-publication.ts'
+import { codeOf, newRoom, openClient } from '../support/clients.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { passFor } from '../support/passes.ts'
+import { reportOf } from '../support/report.ts'
+import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
+import { deviceDirectory, newUser, openUser } from '../support/users.ts'
+
+let edge: LocalEdge
+beforeAll(async () => {
+  edge = await LocalEdge.start({ vars: { TOKEN_SECRET } })
+}, 90_000)
+afterAll(() => edge.stop())
+afterEach(() => void vi.restoreAllMocks())
+
+const deviceOf = (waypost: Waypost) => usersOf(waypost).deviceId()
+const mailOf = (waypost: Waypost) => reportOf(waypost).mail
+
+/** Connects a device, and records the messages and receipts that it gets. */
+async function open(userId: string, device = 1, options?: Parameters<typeof openUser>[3]) {
+  const waypost = await openUser(edge.url, userId, device, options)
+  const [dm, inbox, receipts] = [waypost.channel('dm'), [] as unknown[], new Map<string, string>()]
+  dm.on('message', (text) => void inbox.push(text))
+  dm.on('receipt', ({ id, state }) => void receipts.set(id, state))
+  await expect.poll(() => mailOf(waypost)?.state).not.toMatch(/opening|waiting|connecting/)
+  const send = async (text: string, userId: string) => (await dm.send(text, { to: { userId } })).id
+  return { waypost, dm, inbox, receipts, send }
+}
+
+async function stolenToken(userId: string) {
+  const token = await createToken(TOKEN_SECRET, { userId })
+  return { token: () => token }
+}
+
+/** Opens a device whose introductions name another device. */
+function openImpostor(userId: string, device: number, posesAs: string) {
+  const { open: openState } = MailState
+  vi.spyOn(MailState, 'open').mockImplementationOnce((suite, me, storage) =>
+    openState(suite, me, storage, parsePeerId(posesAs)),
+  )
+  return open(userId, device)
+}
+
+it.for(['the contact', 'the laptop', 'the thief'])(
+  "does not use a thief's session after a removal, if %s wrote first",
+  async (first) => {
+    const [erinId, carolId] = [newUser('erin'), newUser('carol')]
+    const [erin, before] = [await open(erinId), await open(carolId)]
+    if (first === 'the contact') await erin.send('hello', carolId)
+    if (first === 'the laptop') await before.send('hello', erinId)
+    await expect.poll(() => before.inbox.length + erin.inbox.length).toBe(Number(first !== 'the thief'))
+    const laptopId = await deviceOf(before.waypost)
+    await before.waypost.close()
+    const thief = await openImpostor(carolId, 2, laptopId)
+    await thief.send('from the thief', erinId)
+    await expect.poll(() => erin.inbox).toContain('from the thief')
+    const thiefId = await deviceOf(thief.waypost)
+    await thief.waypost.close()
+    const laptop = await open(carolId)
+    await removeDevice(laptop.waypost, thiefId)
+    const id = await erin.send('after the removal', carolId)
+    await expect.poll(() => laptop.inbox).toContain('after the removal')
+    await expect.poll(() => erin.receipts.get(id)).toBe('read')
+    const reply = await laptop.send('reply', erinId)
+    await expect.poll(() => laptop.receipts.get(reply)).toBe('read')
+  },
+)
+
+it('does not use a session that the thief begins after the removal', async () => {
+  const [erinId, carolId] = [newUser('erin'), newUser('carol')]
+  const [erin, laptop, phone] = [await open(erinId), await open(carolId), await open(carolId, 2)]
+  await removeDevice(laptop.waypost, await deviceOf(phone.waypost))
+  await erin.send('one', carolId)
+  await expect.poll(() => laptop.inbox).toEqual(['one'])
+  const thief = await openImpostor(carolId, 3, await deviceOf(laptop.waypost))
+  await thief.send('from the thief', erinId)
+  await expect.poll(() => erin.inbox).toEqual(['from the thief'])
+  await erin.send('two', carolId)
+  await expect.poll(() => laptop.inbox).toEqual(['one', 'two'])
+})
+
+it('lets two users who have both removed a device settle on one session', async () => {
+  const ids = [newUser('ada'), newUser('bob')] as const
+  const [ada, bob] = [await open(ids[0]), await open(ids[1])]
+  await removeDevice(ada.waypost, await deviceOf((await open(ids[0], 2)).waypost))
+  await removeDevice(bob.waypost, await deviceOf((await open(ids[1], 2)).waypost))
+  const put = vi.spyOn(MailboxApi.prototype, 'put')
+  for (let round = 1; round <= 4; round++) {
+    put.mockClear()
+    await ada.send('ping', ids[1])
+    await expect.poll(() => bob.inbox.length).toBe(round)
+    await bob.send('pong', ids[0])
+    await expect.poll(() => ada.inbox.length).toBe(round)
+  }
+  // An introduction does not fit into the smallest envelope, and is repeated until the peer answers in the same session.
+  expect(new Set(put.mock.calls.map(([, { envelope }]) => envelope.length))).toEqual(new Set([4_096]))
+})
+
+it('delivers mail to an offline device after a thief has tried to publish prekeys for it', async () => {
+  const [adaId, carolId] = [newUser('ada'), newUser('carol')]
+  const [ada, before, phone] = [await open(adaId), await open(carolId), await open(carolId, 2)]
+  const [laptopId, tablet] = [await deviceOf(before.waypost), await open(carolId, 3)]
+  await before.waypost.close()
+  const posing = vi.spyOn(Users.prototype, 'deviceId').mockResolvedValue(laptopId)
+  await open(carolId, 4, await stolenToken(carolId))
+  posing.mockRestore()
+  await removeDevice(tablet.waypost, await deviceOf(phone.waypost))
+  await ada.send('while offline', carolId)
+  const laptop = await open(carolId)
+  await ada.send('when back', carolId)
+  await expect.poll(() => laptop.inbox).toEqual(['while offline', 'when back'])
+})
+
+it("refuses the owner's requests without the key of the mailbox's device", async () => {
+  const carolId = newUser('carol')
+  const { waypost } = await open(carolId)
+  const token = Buffer.from(await createToken(TOKEN_SECRET, { userId: carolId })).toString('base64url')
+  const headers = { Authorization: `Bearer ${await passFor(parsePeerId(waypost.id))}.${token}` }
+  const read = async (query: string) =>
+    (await fetch(`${edge.url}/v1/mailboxes/${waypost.id}/messages?${query}`, { headers })).status
+  const device = `device=${await deviceOf(waypost)}`
+  for (const query of ['', device, `${device}&deviceKey=${'A'.repeat(43)}`])
+    expect(await read(query)).toBe(403)
+  expect(await read(await usersOf(waypost).deviceQuery())).toBe(200)
+})
+
+it('reports mail that a restored device cannot decrypt as failed, and delivers the next message', async () => {
+  const [adaId, bobId] = [newUser('ada'), newUser('bob')]
+  const [directory, backup] = [deviceDirectory(7), deviceDirectory(8)]
+  await (await open(bobId, 7)).waypost.close()
+  cpSync(directory, backup, { recursive: true })
+  const [ada, before] = [await open(adaId), await open(bobId, 7)]
+  const read = await ada.send('read', bobId)
+  await expect.poll(() => ada.receipts.get(read)).toBe('read')
+  await before.waypost.close()
+  rmSync(directory, { recursive: true })
+  cpSync(backup, directory, { recursive: true })
+  const lost = await ada.send('lost', bobId)
+  const bob = await open(bobId, 7)
+  await expect.poll(() => reportOf(bob.waypost).drops).toEqual({ 'not-for-us': 1 })
+  // The report reaches the edge a moment after the drop is counted.
+  await expect.poll(() => ada.send('next', bobId).then(() => bob.inbox)).toContain('next')
+  expect([ada.receipts.get(read), ada.receipts.get(lost)]).toEqual(['read', 'failed'])
+})
+
+it('sends no message to a removed device that is still in a room, whoever sends it and however it is addressed', async () => {
+  const [bobId, name] = [newUser('bob'), newRoom()]
+  const [ada, laptop] = [await open(newUser('ada')), await open(bobId)]
+  const thief = await open(bobId, 2, await stolenToken(bobId))
+  const guest = await openClient(edge.url, withAccess({ userId: newUser('eve') }))
+  const [room] = await Promise.all([ada.waypost, guest, thief.waypost].map((each) => each.join(name)))
+  const entry = () => room?.peers.find(({ userId }) => userId === bobId) ?? ''
+  await expect.poll(entry).not.toBe('')
+  vi.spyOn(Users.prototype, 'closeIfFatal').mockImplementation(() => {})
+  await removeDevice(laptop.waypost, await deviceOf(thief.waypost))
+  await ada.dm.send('to the entry', { to: entry() })
+  const refusal = await codeOf(guest.channel('dm').send('from a guest', { to: { userId: bobId } }))
+  expect([thief.inbox, refusal]).toEqual([[], 'peer-unreachable'])
+  await expect.poll(() => laptop.inbox).toEqual(['to the entry'])
+})
+
+it('leaves the prekeys and links of the other devices alone when one signs out', async () => {
+  const [bobId, name] = [newUser('bob'), newRoom()]
+  const [offline, laptop, phone] = [await open(bobId), await open(bobId, 2), await open(bobId, 3)]
+  const first = await deviceOf(offline.waypost)
+  await offline.waypost.close()
+  await phone.waypost.signOut()
+  const draws = vi.spyOn(MailboxApi.prototype, 'getPrekeys')
+  await (await open(newUser('ada'))).send('by mail', bobId)
+  const at = draws.mock.calls.findIndex(([address]) => address.endsWith(first))
+  expect((await draws.mock.results[at]?.value)?.bundle).toHaveLength(HEAD_BYTES + ONE_TIME_BYTES)
+  const guest = await openClient(edge.url, withAccess({}))
+  const [room] = await Promise.all([guest.join(name), laptop.waypost.join(name)])
+  await expect.poll(() => room.peers.length).toBe(1)
+  await Promise.all(['a', 'b'].map((text) => guest.channel('dm').send(text, { to: { userId: bobId } })))
+  await expect.poll(() => laptop.inbox.filter((text) => text !== 'by mail')).toEqual(['a', 'b'])
+})
