@@ -82,13 +82,13 @@ it('refuses a device that was away during its removal, which then stays closed w
 it('deletes the mail of a removed device, and stores no more for it', async () => {
   const adaId = newUser('ada')
   const [phone, laptop] = [await withMailbox(adaId, 1), await withMailbox(adaId, 2)]
-  const phoneId = await deviceOf(phone)
+  const [phoneId, [, key]] = [await deviceOf(phone), (await usersOf(phone).deviceQuery()).split('&')]
   await phone.close()
   const dm = (await openUser(edge.url, newUser('bob'))).channel('dm')
   // A request that names no device reads the first slot, which was the phone's.
   const stored = async () => {
     const token = await createToken(TOKEN_SECRET, { userId: adaId })
-    return (await send(laptop.id, token, 'GET', `mailboxes/${laptop.id}/messages`)).messages.length
+    return (await send(laptop.id, token, 'GET', `mailboxes/${laptop.id}/messages?${key}`)).messages.length
   }
   await dm.send('before', { to: laptop.id })
   await expect.poll(stored).toBe(1)
