@@ -34,7 +34,7 @@ export async function diagnoses(lab: Lab, print: (line: string) => void): Promis
     const [state, words] = EXPECTED[type]
     if (udp !== state || !words.test(nat ?? ''))
       problems.push(`the doctor misidentified the NAT type ${type}`)
-    if (!/carried a message/.test(turn ?? ''))
+    if (!/^Works/.test(turn ?? ''))
       problems.push(`no message arrived through TURN behind the NAT type ${type}`)
     await page.context().close()
   }
