@@ -38,6 +38,7 @@ export type {
   SendOptions,
   SignOutOptions,
   Status,
+  StreamOptions,
   To,
   Transfer,
   Via,

@@ -4,7 +4,7 @@ import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted } from '../protocol/core/base/promises.ts'
 import type { Waypost } from './core/api.ts'
 import type { WaypostClient } from './core/client.ts'
-import { restoreBlocked } from './core/room/blocked-peers.ts'
+import { BLOCKED, setBlocked } from './core/room/blocked-peers.ts'
 import * as features from './features.ts'
 
 /** Opens all features that are not yet in `opened`. If one fails, the others still open, and the call then rejects with that error. */
@@ -17,6 +17,11 @@ export async function openFeatures(waypost: Waypost, opened: Set<unknown>): Prom
     }),
   )
   for (const result of results) if (result.status === 'rejected') throw result.reason
+}
+
+async function restoreBlocked(client: WaypostClient): Promise<void> {
+  for (const [key] of (await client.parts.storage?.list(BLOCKED)) ?? [])
+    setBlocked(client, key.slice(BLOCKED.length), true)
 }
 
 /** Resolves when a client with a persistent identity may be handed to the application. Closes the client if that fails. */

@@ -244,7 +244,7 @@ export class OpenAgreement {
         // A failed send is harmless, because the machine resends whatever gets lost.
         else
           this.#host
-            .send(to, concat([prefix, bytes]), { priority: 'high', mayHandshake: true })
+            .send(to, concat([prefix, bytes]), { priority: 'high', share: 'consensus', mayHandshake: true })
             .catch(() => {})
       },
       report: (report) => !this.#isClosed && this.#report(member, proposals, report),

@@ -1,7 +1,7 @@
 // Wires up the connection pool, bandwidth shaping, circuits and overlays of one client, and routes incoming frames to them.
 
 import { keyOf, type OverlayFrame, tryDecodeFrame } from '../../protocol/connections/frames.ts'
-import { DEGREE_MAX } from '../../protocol/connections/limits.ts'
+import { DEGREE_MAX, SLOW_KBPS } from '../../protocol/connections/limits.ts'
 import {
   CHOICES,
   type ConnectionSettings,
@@ -151,7 +151,9 @@ export class Connections {
 
   configure(changes: Partial<ConnectionSettings>): void {
     Object.assign(this.settings, changedSettings(this.settings, changes))
-    this.host.links.configure(this.settings)
+    const { uploadKbps, peerUploadKbps } = this.settings
+    const redundancy = Math.min(uploadKbps, peerUploadKbps) < SLOW_KBPS ? 'off' : this.settings.redundancy
+    this.host.links.configure({ ...this.settings, redundancy, shaper: this.traffic })
     this.pool.configured()
     void this.#relays.configured()
     for (const overlay of this.overlays.values()) overlay.configured()

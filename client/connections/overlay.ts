@@ -1,7 +1,6 @@
 // An overlay is a mesh among the peers that joined the same name. This file runs the topology machine (protocol/connections/topology), and
 // connects it to the client's rooms, connection pool and bandwidth shaping.
 
-import { Datagrams } from '../../protocol/connections/datagrams.ts'
 import { endpointOf, keyOf, type OverlayFrame } from '../../protocol/connections/frames.ts'
 import { SLOW_KBPS } from '../../protocol/connections/limits.ts'
 import type { LinkState } from '../../protocol/connections/manager/machine.ts'
@@ -26,7 +25,6 @@ const SLOW_COMPRESS_MIN_BYTES = 128
 
 interface Neighbour {
   readonly endpoint: Endpoint
-  readonly datagrams: Datagrams
   /** The token bucket that limits this neighbour's incoming messages. */
   paidUntilMs: number
   isSuspected?: boolean
@@ -118,14 +116,10 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   }
 
   send(to: Endpoint, bytes: Uint8Array, options: OverlaySendOptions = {}): Promise<boolean> {
-    const { traffic } = this.#connections
-    const overlay = this.#number
-    const neighbour = this.#neighbours.get(keyOf(to))
-    if (neighbour === undefined) return Promise.resolve(false)
-    if (options.reliable !== false || bytes.length > DATAGRAM_BYTES_MAX)
-      return traffic.send(to, { kind: 'data', overlay, bytes }, { ...options, reliable: true })
-    const datagram = neighbour.datagrams.pack(bytes, traffic.policy(to).repeats)
-    return traffic.send(to, { kind: 'datagram', overlay, ...datagram }, options)
+    if (!this.#neighbours.has(keyOf(to))) return Promise.resolve(false)
+    const reliable = options.reliable !== false || bytes.length > DATAGRAM_BYTES_MAX
+    const frame = { kind: 'data', overlay: this.#number, bytes } as const
+    return this.#connections.traffic.send(to, frame, { ...options, reliable })
   }
 
   report(peer: Endpoint, conduct: Conduct): void {
@@ -159,8 +153,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     }
     if (neighbour === undefined) return host.dropped('unknown-peer')
     this.#suspect(neighbour, false)
-    for (const bytes of frame.kind === 'data' ? [frame.bytes] : neighbour.datagrams.unpack(frame))
-      this.#listener.message(neighbour.endpoint, bytes)
+    this.#listener.message(neighbour.endpoint, frame.bytes)
   }
 
   #admits(neighbour: Neighbour): boolean {
@@ -214,8 +207,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
         })
       case 'neighbour':
         if (this.#left.signal.aborted) return
-        if (effect.isNeighbour)
-          this.#neighbours.set(peer, { endpoint, datagrams: new Datagrams(), paidUntilMs: FULL })
+        if (effect.isNeighbour) this.#neighbours.set(peer, { endpoint, paidUntilMs: FULL })
         else this.#neighbours.delete(peer)
         return this.#listener.neighbour(endpoint, effect.isNeighbour)
     }

@@ -14,12 +14,20 @@ import type { Share } from '../../protocol/core/base/traffic.ts'
 import { type Endpoint, type FeatureHost, MachineRunner, nowMs, type StreamShaper } from '../core/index.ts'
 import type { OverlaySendOptions } from './types.ts'
 
+/** The key under which the limits per peer apply to the frames that the edge forwards to a whole room. */
+const EDGE = 'edge/'
+
 export class Traffic implements StreamShaper {
   readonly #host: FeatureHost
   readonly #isLive: () => boolean
   readonly #machine: Bandwidth
   readonly #runner: MachineRunner<BandwidthInput, BandwidthEffect>
   readonly #waiting = new Map<number, (bytes: number) => void>()
+  /**
+   * The bytes that each lane of a link has been granted but has not sent. They belong to the lane rather than to a message, so that a
+   * message that times out while it waits does not waste its grant.
+   */
+  readonly #credits = new WeakMap<Endpoint, Record<string, { bytes: number; isRequested: boolean }>>()
   #lastTicket = 0
   #liveStreamAtMs = 0
 
@@ -74,6 +82,44 @@ export class Traffic implements StreamShaper {
     return this.#transmit(to, encodeFrame(frame), { priority: 'critical' })
   }
 
+  /** See `MessageShaper`. */
+  gateOf(link: Endpoint & { wake(): void }, lane: string, options: Parameters<FeatureHost['send']>[2] = {}) {
+    const isOfChannel = lane === 'control' || lane === 'replies'
+    const { priority = 'normal', share = isOfChannel ? 'live' : 'exempt' } = options
+    let isCounted = lane === 'control'
+    if (share === 'exempt' || !this.#machine.limitsMessage(isCounted)) return undefined
+    const request = { kind: 'fragment', peer: keyOf(link), share, priority } as const
+    const credits = this.#credits.get(link) ?? {}
+    this.#credits.set(link, credits)
+    credits[lane] ??= { bytes: 0, isRequested: false }
+    const credit = credits[lane]
+    return (bytes: number) => {
+      if (credit.bytes < bytes && !credit.isRequested && !this.#host.signal.aborted) {
+        credit.isRequested = true
+        const ticket = this.#ticket((granted) => {
+          credit.bytes += granted
+          credit.isRequested = false
+          link.wake()
+        })
+        this.#runner.dispatch({ ...request, ticket, bytes, isCounted })
+        isCounted = false
+      }
+      // A closing client has only a second to send its last messages, so the limits no longer apply.
+      if (credit.bytes < bytes) return this.#host.signal.aborted
+      credit.bytes -= bytes
+      return true
+    }
+  }
+
+  broadcastTurn(bytes: number): Promise<unknown> | undefined {
+    if (this.#host.signal.aborted || !this.#machine.limitsMessage(false)) return undefined
+    // All frames use one priority, so that they stay in order. If the queue is full, the frame is sent anyway.
+    const request = { peer: EDGE, bytes, share: 'live', priority: 'normal', forOthers: false } as const
+    return new Promise((resolve) =>
+      this.#runner.dispatch({ kind: 'message', ticket: this.#ticket(resolve), ...request }),
+    )
+  }
+
   turn(to: Endpoint, share: Share, bytes: number): Promise<number> | undefined {
     if (share === 'live') this.#liveStreamAtMs = nowMs()
     const peer = keyOf(to)
@@ -112,7 +158,7 @@ export class Traffic implements StreamShaper {
   }
 
   #transmit(to: Endpoint, bytes: Uint8Array, options: OverlaySendOptions): Promise<boolean> {
-    return this.#host.send(to, bytes, options).then(
+    return this.#host.send(to, bytes, { ...options, share: 'exempt' }).then(
       () => true,
       () => false,
     )

@@ -4,6 +4,7 @@
 
 import type { ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
+import type { Share } from '../../protocol/core/base/traffic.ts'
 
 export type { ErrorCode, Priority, WaypostError }
 
@@ -408,6 +409,16 @@ export interface Schema<T> {
 
 export interface ChannelOptions<Message> {
   readonly schema?: Schema<Message>
+  /**
+   * Compresses the messages and requests that this client sends on the channel from now on, through any handle. Receivers need no option.
+   *
+   * Encryption does not hide a message's length, and after compression the length depends on the content. Do not compress messages that
+   * combine a secret with text that someone else can influence. Default: false, except in topics.
+   *
+   * @example
+   * await room.channel('history', { compress: true }).send(entries)
+   */
+  readonly compress?: boolean
 }
 
 /**
@@ -437,6 +448,11 @@ export interface FileResult {
   readonly state: 'received' | 'failed'
   /** Why the peer does not have the file: for example `declined`, or `timeout` if it did not answer. */
   readonly error: WaypostError | undefined
+}
+
+export interface StreamOptions extends CallOptions {
+  /** Which share of a limited upload our writes use. Only `bulk` streams yield to calls and games. Default: 'bulk'. */
+  readonly share?: Share
 }
 
 /** A two-way byte stream, made of the platform's own `ReadableStream` and `WritableStream`. */
@@ -502,7 +518,7 @@ export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
    * const { writable } = await channel.open({ to: peer })
    * await new Blob(['hello']).stream().pipeTo(writable)
    */
-  open(options: CallOptions & { readonly to: To }): Promise<ByteStream>
+  open(options: StreamOptions & { readonly to: To }): Promise<ByteStream>
   /**
    * Offers a file, and resolves when the peer has all of it. The transfer resumes after an outage, and after the receiver has reloaded.
    *

@@ -314,10 +314,6 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
         room.connection.machine.roster.requireRight(this.parts.identity, 'mail')
   }
 
-  audience(): never {
-    throw new TypeError('sendFile: `to` is missing; name a peer')
-  }
-
   endpointOf(to: To): Endpoint {
     return this.linkTo(to, 'request') ?? this.#unreachable(to)
   }

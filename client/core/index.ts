@@ -68,13 +68,13 @@ export type {
 } from './api.ts'
 export type { OpenHandle } from './base/handles.ts'
 export { openHandle, type Resource } from './host/open-handle.ts'
+export { compress, decompress } from './base/deflate.ts'
 export { loadFailed } from './base/lazy-code.ts'
 export { Listeners } from './base/listeners.ts'
 export { checkChoice, checkDuration, checkOptions, refuseUnknown } from './base/options.ts'
 export { addressOf, belongsTo, contactOf } from './base/types.ts'
 export { within } from './base/within.ts'
 export { Channels } from './channels/channels.ts'
-export { whenHandled } from './channels/messages.ts'
 
 // Cryptography, proof of work, and the URLs and error responses of edges.
 export { edgeErrorOf, edgeUrl, readEdgeError, responseError } from './edge/edge-info.ts'

@@ -232,7 +232,7 @@ export class OpenDag {
     if (isLarge) this.#downloading.add(to.id)
     // A failed send is harmless, because members request whatever they lack.
     const done = () => isLarge && this.#downloading.delete(to.id)
-    this.#host.send(to, bytes, { mayHandshake: true }).then(done, done)
+    this.#host.send(to, bytes, { share: 'consensus', mayHandshake: true }).then(done, done)
   }
 
   #advanced(checkpoint: wire.Checkpoint, batch: Batch | undefined): void {

@@ -20,7 +20,6 @@ import {
   type SendOptions,
   type To,
   type Via,
-  whenHandled,
 } from '../core/index.ts'
 import type { PrivateChannel, PrivateSendOptions } from './api.ts'
 import type { RoutesContext } from './context.ts'
@@ -50,7 +49,6 @@ export class PrivateChannels {
     this.#user = user
     this.#channels = new Channels({
       room: '',
-      audience: () => [],
       send: (bytes, options, id) => this.#send(bytes, options, id),
       endpointOf: (to) => recipientOf(this.#addressOf(to), false),
       checkRight: () => {},
@@ -95,7 +93,11 @@ export class PrivateChannels {
     if (values === undefined) return void this.#context.host.dropped('malformed')
     const sender = { endpoint: recipientOf(from, true), from: { id: from.id }, room: '' }
     const message = { ...sender, values, via, size: data.length, position: undefined }
-    return whenHandled((handling) => this.#channels.receive({ ...message, handling }), via === 'mailbox')
+    // A private route cannot report the outcome to the sender, so it only needs to know when the message is done with.
+    return new Promise<void>((finish) => {
+      const handling = { isStored: via === 'mailbox', accept() {}, refuse: () => finish(), finish }
+      this.#channels.receive({ ...message, handling })
+    })
   }
 
   /**

@@ -119,6 +119,7 @@ export class RunningUser {
       return new WaypostError(
         'too-few-peers',
         `Private routes need ${HOPS_MIN} hops and ${USERS_MIN} users, but the network has ${hops} and ${users}`,
+        { hint: 'Set `hop: true` on computers that stay online.' },
       )
     if (this.#trusted.length > 0 && this.machine.hopAt('entry') === undefined)
       return new WaypostError('too-few-peers', `${what}: none of \`trustedHops\` is currently an entry hop`, {

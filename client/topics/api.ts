@@ -42,8 +42,19 @@ export interface Topic<Message = unknown> extends Handle {
    * @example
    * await news.send('The doors open at eight.')
    */
-  send(message: Message, options?: SendOptions): Promise<void>
+  send(message: Message, options?: TopicSendOptions): Promise<void>
   readonly on: On<TopicEvents<Message>>
+}
+
+export interface TopicSendOptions extends SendOptions {
+  /**
+   * After the relay has accepted the message, also waits until this many different peers have confirmed that they have it. Only direct
+   * neighbours can confirm, and a subscriber has about six of them, or three on a phone. Default: 0. Maximum: 12.
+   *
+   * @example
+   * await blocks.send(block, { confirmations: 3, timeoutMs: 5_000 })
+   */
+  readonly confirmations?: number
 }
 
 export interface TopicEvents<Message> extends HandleEvents {

@@ -2,10 +2,9 @@
 // message body is CBOR, which is compressed if that saves space, and then encrypted if the topic has a
 // password.
 
-import { equalBytes, Reader, Writer } from '../../protocol/core/base/bytes.ts'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { readStream } from '../../protocol/core/base/read-stream.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
@@ -24,48 +23,7 @@ import {
   partsOf,
   type TopicMessage,
 } from '../../protocol/topics/message.ts'
-import type { Contact, FeatureHost, Schema } from '../core/index.ts'
-
-/**
- * Maximum decompression ratio. The limit is needed because rate limits count compressed bytes. If a body compresses by more than this
- * ratio, the publisher pads it.
- */
-const INFLATION_MAX = 32
-/** A body is compressed only if that saves at least this fraction of its size, because every subscriber has to decompress it. */
-const SAVING_MIN = 0.2
-
-/**
- * Returns the deflated length (2 bytes), the deflated data and any padding, or undefined if compression saves
- * too little.
- */
-export async function compress(plain: Uint8Array): Promise<Uint8Array | undefined> {
-  const bytesMax = Math.min(BODY_BYTES_MAX, plain.length * (1 - SAVING_MIN))
-  const deflated = await transform(plain, new CompressionStream('deflate-raw'), bytesMax)
-  if (deflated === undefined) return undefined
-  const padding = new Uint8Array(Math.max(0, Math.ceil(plain.length / INFLATION_MAX) - deflated.length))
-  return new Writer().u16(deflated.length).bytes(deflated).bytes(padding).done()
-}
-
-/** Rejects if the body is damaged, or if it exceeds the size limit when decompressed. */
-export async function decompress(body: Uint8Array): Promise<Uint8Array> {
-  const reader = new Reader(body)
-  const bytesMax = Math.min(INFLATED_BYTES_MAX, body.length * INFLATION_MAX)
-  const plain = await transform(reader.bytes(reader.u16()), new DecompressionStream('deflate-raw'), bytesMax)
-  if (plain === undefined) throw new RangeError('the message body exceeds its size limit when decompressed')
-  return plain
-}
-
-/**
- * Pipes the bytes through the stream. Gives up and resolves to undefined as soon as the output exceeds
- * `bytesMax`.
- */
-function transform(
-  bytes: Uint8Array,
-  stream: CompressionStream | DecompressionStream,
-  bytesMax: number,
-): Promise<Uint8Array | undefined> {
-  return readStream(new Blob([bytes as Uint8Array<ArrayBuffer>]).stream().pipeThrough(stream), bytesMax)
-}
+import { type Contact, compress, decompress, type FeatureHost, type Schema } from '../core/index.ts'
 
 /** A publisher key is replaced this long before it expires. */
 const RENEWAL_MS = 60_000
@@ -152,7 +110,8 @@ export class TopicCodec {
     if (opened === undefined) return { verdict: 'invalid' }
     // Decode from a copy, because the application may modify byte arrays in the value while we still forward
     // the original.
-    const [value] = decodeCbor(message.isCompressed ? await decompress(opened) : opened.slice())
+    const plain = message.isCompressed ? await decompress(opened, INFLATED_BYTES_MAX) : opened.slice()
+    const [value] = decodeCbor(plain)
     const result = (await this.#schema?.['~standard'].validate(value)) ?? { value }
     const checked = result as { readonly value?: unknown; readonly issues?: unknown }
     return checked.issues === undefined ? { verdict: 'valid', value: checked.value } : { verdict: 'invalid' }

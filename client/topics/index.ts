@@ -9,7 +9,7 @@ import type { Topic, TopicEvents, TopicOptions } from './api.ts'
 import { Subscription } from './subscription.ts'
 
 export type { GossipSettings } from '../../protocol/topics/gossip/limits.ts'
-export type { Topic, TopicEvents, TopicMessageInfo, TopicOptions } from './api.ts'
+export type { Topic, TopicEvents, TopicMessageInfo, TopicOptions, TopicSendOptions } from './api.ts'
 
 /**
  * Subscribes to a topic. Resolves once the relay has accepted the subscription; from then on, the client reconnects by itself.
@@ -29,7 +29,7 @@ export async function openTopic<Message = unknown>(
   options: TopicOptions<Message> = {},
 ): Promise<Topic<Message>> {
   checkArguments(name, options)
-  const { password, schema = null, gossip } = options
+  const { password, schema = null, gossip, compress } = options
   const host = hostOf(waypost, 'topics')
   const { network, suite } = host
   const subtle = crypto.subtle as unknown as Subtle
@@ -40,7 +40,7 @@ export async function openTopic<Message = unknown>(
     key: cipher.then(({ tag }) => `${tag}/${name}`),
     events: ['message', 'missed', 'size'],
     limits: options,
-    settings: { schema, gossip: gossip && JSON.stringify({ ...GOSSIP_DEFAULTS, ...gossip }) },
+    settings: { schema, compress, gossip: gossip && JSON.stringify({ ...GOSSIP_DEFAULTS, ...gossip }) },
     create: async (resource) => {
       const found = await cipher
       resource.closed.throwIfAborted()
@@ -51,7 +51,7 @@ export async function openTopic<Message = unknown>(
 }
 
 function checkArguments(name: string, options: TopicOptions<unknown>): void {
-  checkOptions('openTopic', options, ['schema', 'password', 'gossip', 'timeoutMs', 'signal'])
+  checkOptions('openTopic', options, ['schema', 'compress', 'password', 'gossip', 'timeoutMs', 'signal'])
   if (typeof name !== 'string') throw new TypeError('openTopic: the name must be a string')
   if (!isRoomName(name) || isReservedName(name))
     throw new RangeError(

@@ -1,6 +1,7 @@
 // Implements `Topic.send`: validates the arguments, signs messages in order, and waits for the relay to
 // confirm each one.
 
+import { DEGREE_MAX } from '../../protocol/connections/limits.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
@@ -8,7 +9,8 @@ import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { FULL, take } from '../../protocol/core/base/token-bucket.ts'
 import type { GossipEffect, GossipInput } from '../../protocol/topics/gossip/types.ts'
 import { costOf, INFLATED_BYTES_MAX, PUBLISH_RATE } from '../../protocol/topics/limits.ts'
-import { checkChoice, checkOptions, nowMs, type SendOptions, within } from '../core/index.ts'
+import { checkChoice, checkOptions, nowMs, within } from '../core/index.ts'
+import type { TopicSendOptions } from './api.ts'
 import { type TopicCodec, tooLarge } from './codec.ts'
 
 export interface PublisherPorts {
@@ -21,9 +23,16 @@ export interface PublisherPorts {
   dispatch(input: GossipInput): void
 }
 
+interface Answer extends PromiseWithResolvers<void> {
+  /** The number of peers that must confirm the message. */
+  readonly needed: number
+  /** The number of peers that have confirmed it. Undefined until the relay has accepted it. */
+  count?: number
+}
+
 export class Publisher {
   readonly #ports: PublisherPorts
-  readonly #confirmations = new Map<string, PromiseWithResolvers<void>>()
+  readonly #confirmations = new Map<string, Answer>()
   readonly #pending = new Set<Promise<void>>()
   /**
    * The id of our last confirmed reliable message, followed by the ids of later reliable messages that are still pending. The next
@@ -37,15 +46,20 @@ export class Publisher {
     this.#ports = ports
   }
 
-  async send(value: unknown, options: SendOptions = {}): Promise<void> {
-    checkOptions('send', options, ['timeoutMs', 'signal', 'priority', 'reliable'])
+  async send(value: unknown, options: TopicSendOptions = {}): Promise<void> {
+    checkOptions('send', options, ['timeoutMs', 'signal', 'priority', 'reliable', 'confirmations'])
     checkChoice('send: priority', options.priority ?? 'normal', PRIORITIES)
+    const { confirmations: needed = 0 } = options
+    if (!Number.isInteger(needed) || needed < 0 || needed > DEGREE_MAX)
+      throw new RangeError(`send: confirmations must be a whole number from 0 to ${DEGREE_MAX}`)
+    if (needed > 0 && options.reliable === false)
+      throw new TypeError('send: an unreliable message cannot have confirmations')
     this.#ports.closed.throwIfAborted()
     const plain = encodeCbor([value], 'message')
     if (plain.length > INFLATED_BYTES_MAX) throw tooLarge(plain.length)
     const { priority = 'normal', reliable = true, timeoutMs = DEFAULT_TIMEOUT_MS, signal } = options
     const { codec, closed, edgeTime, compressFromBytes, dispatch } = this.#ports
-    const answer = Promise.withResolvers<void>()
+    const answer: Answer = { ...Promise.withResolvers<void>(), needed }
     let id: string | undefined
     const publish = async (ended: AbortSignal) => {
       const timeMs = await edgeTime()
@@ -58,7 +72,8 @@ export class Publisher {
       if (reliable) this.#chain.push(id)
       dispatch({ kind: 'publish', ...signed })
     }
-    const sent = within('send', { timeoutMs, signal, closed, late: () => timedOut(timeoutMs) }, (ended) => {
+    const late = () => timedOut(timeoutMs, answer)
+    const sent = within('send', { timeoutMs, signal, closed, late }, (ended) => {
       this.#signed = this.#signed.then(() => publish(ended)).catch(answer.reject)
       return answer.promise
     })
@@ -66,20 +81,26 @@ export class Publisher {
     await sent.finally(() => {
       this.#pending.delete(sent)
       if (id === undefined || !this.#confirmations.delete(id)) return
-      this.#unchain(id)
+      if (answer.count === undefined) this.#unchain(id)
       dispatch({ kind: 'cancel', id })
     })
   }
 
-  answered(effect: Extract<GossipEffect, { kind: 'sent' | 'refused' }>): void {
-    const answer = this.#confirmations.get(effect.id)
-    this.#confirmations.delete(effect.id)
-    if (effect.kind === 'sent') {
-      this.#chain.splice(0, Math.max(0, this.#chain.indexOf(effect.id)))
-      return answer?.resolve()
+  answered(effect: Extract<GossipEffect, { kind: 'sent' | 'confirmed' | 'refused' }>): void {
+    const { id } = effect
+    const answer = this.#confirmations.get(id)
+    if (effect.kind === 'refused') {
+      this.#confirmations.delete(id)
+      this.#unchain(id)
+      return answer?.reject(refusalError(effect, this.#ports.name))
     }
-    this.#unchain(effect.id)
-    answer?.reject(refusalError(effect, this.#ports.name))
+    if (effect.kind === 'sent') this.#chain.splice(0, Math.max(0, this.#chain.indexOf(id)))
+    if (answer === undefined) return
+    answer.count = effect.kind === 'sent' ? 0 : effect.count
+    if (answer.count === answer.needed) {
+      this.#confirmations.delete(id)
+      answer.resolve()
+    } else if (effect.kind === 'sent') this.#ports.dispatch({ kind: 'collect', id, needed: answer.needed })
   }
 
   /** Resolves once every message sent so far has been confirmed or has failed. */
@@ -120,7 +141,13 @@ function refusalError({ reason, retryAfterMs }: Extract<GossipEffect, { kind: 'r
   )
 }
 
-function timedOut(timeoutMs: number): WaypostError {
+function timedOut(timeoutMs: number, { needed, count }: Answer): WaypostError {
+  if (count !== undefined)
+    return new WaypostError(
+      'timeout',
+      `send: the relay accepted the message, but only ${count} of ${needed} peers confirmed it within ${timeoutMs} ms`,
+      { hint: 'Do not send it again. Only subscribers with a direct link to this client can confirm.' },
+    )
   return new WaypostError(
     'timeout',
     `send: the relay did not confirm the message within ${timeoutMs} ms; subscribers with direct links may have it`,

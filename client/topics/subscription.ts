@@ -19,11 +19,10 @@ import {
   nowMs,
   type OpenHandle,
   type Resource,
-  type SendOptions,
   type Waypost,
   wallClockMs,
 } from '../core/index.ts'
-import type { Topic, TopicEvents, TopicMessageInfo, TopicOptions } from './api.ts'
+import type { Topic, TopicEvents, TopicMessageInfo, TopicOptions, TopicSendOptions } from './api.ts'
 import { type Checked, TopicCodec } from './codec.ts'
 import { Neighbours } from './neighbours.ts'
 import { Publisher } from './publisher.ts'
@@ -212,7 +211,8 @@ export class Subscription {
         await this.#relay.checkTime()
         return this.#gossip.edgeTime(nowMs())
       },
-      compressFromBytes: () => this.#neighbours.compressFromBytes,
+      compressFromBytes: () =>
+        options.compress === false ? Number.POSITIVE_INFINITY : this.#neighbours.compressFromBytes,
       dispatch: (input) => this.#runner.dispatch(input),
     })
     const stopWatching = host.edges.on('moved', () => this.#runner.dispatch({ kind: 'moved' }))
@@ -234,7 +234,7 @@ export class Subscription {
       get size() {
         return subscription.#size
       },
-      send: (message: unknown, options?: SendOptions) => this.#publisher.send(message, options),
+      send: (message: unknown, options?: TopicSendOptions) => this.#publisher.send(message, options),
     }
     return handle.guard(api, { send: 1 })
   }
@@ -284,6 +284,7 @@ export class Subscription {
       case 'missed':
         return this.#eachInbox((inbox) => inbox.missed())
       case 'sent':
+      case 'confirmed':
       case 'refused':
         return this.#publisher.answered(effect)
       case 'drop':

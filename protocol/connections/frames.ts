@@ -79,8 +79,6 @@ const frame = t.union({
   forwarded: circuit,
   topology: { overlay: t.u32, message },
   data: { overlay: t.u32, bytes: t.rest },
-  /** `previous` is either empty or a copy of the preceding datagram. */
-  datagram: { overlay: t.u32, number: t.u32, previous: t.sized(t.rest), bytes: t.rest },
   /** What a room member says about itself as a relay. `load` is the fraction of its forwarding limit that is in use. */
   relayOffer: { load: thousandths, routes, region: t.optional(t.oneOf(...REGIONS)) },
   /** Like `forward` and `forwarded`, but between the members of a room. Empty bytes request a circuit. */

@@ -19,11 +19,13 @@ export const CHOICES = {
   bulkYields: ['auto', 'always', 'never'],
   /** Whether overlays group their peers by measured round trips, and choose hubs per cluster. All peers should use the same cluster settings. */
   clusters: ['off', 'on'],
+  /** Whether critical messages take two paths, and unreliable ones are repeated on a lossy path. A slow upload turns this off too. */
+  redundancy: ['auto', 'off'],
 } as const
 
-/** Bandwidth limits in kbit/s, in total and per peer. `Infinity` means unlimited. */
+/** Rate limits, in total and per peer. `Infinity` means unlimited. */
 export const RATES = {
-  /** The upload limits apply to all outgoing streams, and to the messages of features such as topics. */
+  /** The upload limits apply to streams and reliable messages, and to all messages between the subscribers of a topic. */
   uploadKbps: Number.POSITIVE_INFINITY,
   peerUploadKbps: Number.POSITIVE_INFINITY,
   /** The download limits apply to incoming streams. These limits are sent to the other peers, who are expected to respect them. */
@@ -32,6 +34,11 @@ export const RATES = {
   /** Limits for the messages that this client forwards for others. Messages over the limit are dropped. */
   forwardKbps: 10_000,
   peerForwardKbps: 5_000,
+  /**
+   * How many reliable channel messages of `normal` priority each peer is sent per second. Every priority has its own token bucket, whose
+   * rate is `priorityRatio` times that of the next lower one. Messages over the limit wait.
+   */
+  sendsPerSecond: Number.POSITIVE_INFINITY,
 }
 
 export const NUMBERS = {
@@ -115,5 +122,6 @@ export const DEFAULTS: ConnectionSettings = {
   relayStrategy: 'score',
   bulkYields: 'auto',
   clusters: 'off',
+  redundancy: 'auto',
   supernodes: [],
 }

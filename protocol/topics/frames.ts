@@ -61,6 +61,9 @@ const FRAME = t.union(
     replayed: {},
     /** The relay was unable to deliver some messages to this subscriber. */
     missed: {},
+    /** Asks a neighbour which of these messages it has accepted. It responds with `confirmed`. */
+    confirm: { ids },
+    confirmed: { ids },
   },
   { first: 0xc0, length: t.u16 },
 )
@@ -91,7 +94,7 @@ export function decodeFrames(bytes: Uint8Array, from: 'peer' | 'relay' = 'peer')
 }
 
 /** Splits the ids into frames of at most `IDS_MAX` ids each. */
-export function idFrames(kind: 'have' | 'want', ids: readonly string[]): TopicFrame[] {
+export function idFrames(kind: 'have' | 'want' | 'confirm', ids: readonly string[]): TopicFrame[] {
   const frames: TopicFrame[] = []
   for (let at = 0; at < ids.length; at += IDS_MAX) frames.push({ kind, ids: ids.slice(at, at + IDS_MAX) })
   return frames

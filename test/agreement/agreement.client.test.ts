@@ -3,7 +3,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import {
   type Agreement,
   type AgreementOptions,
@@ -11,7 +11,9 @@ import {
   openAgreement,
   verifyDecision,
 } from '../../client/agreement/index.ts'
+import { configure } from '../../client/connections/index.ts'
 import type { Room, Waypost } from '../../client/index.ts'
+import { Bandwidth } from '../../protocol/connections/bandwidth/machine.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -215,4 +217,14 @@ it('lifts all bans and emits a problem event for members when an administrator d
   await expect(again.channel('chat').send('back', { to: ada.id })).rejects.toMatchObject({ code: 'declined' })
   expect([rooms[0].peers, received]).toEqual([[], []])
   expect((await openAgreement(again)).members).toEqual([eve.id])
+})
+
+it('decides under an upload limit, and charges its votes to the consensus share', async () => {
+  const { clients, agreements } = await agree(4)
+  await Promise.all(clients.map((waypost) => configure(waypost, { uploadKbps: 8_000 })))
+  const inputs = vi.spyOn(Bandwidth.prototype, 'receive')
+  onTestFinished(() => inputs.mockRestore())
+  await agreements[0].propose('colour', 'blue')
+  const shares = inputs.mock.calls.flatMap(([input]) => ('share' in input ? [input.share] : []))
+  expect(shares).toContain('consensus')
 })

@@ -150,6 +150,30 @@ describe('the bandwidth scheduler', () => {
     sender.run(1_500)
     expect(sender.percent('priority', priorities)).toEqual([53, 27, 13, 7])
   })
+
+  it('gives each priority its own bucket of messages, at 4, 2, 1 and 0.5 times sendsPerSecond', () => {
+    const counts = (['critical', 'high', 'normal', 'low'] as const).map((priority) => {
+      const sender = new Sender({ sendsPerSecond: 100, burstMs: 2_000 })
+      const fragment = {
+        kind: 'fragment',
+        isCounted: true,
+        peer: 'a',
+        bytes: 10,
+        share: 'live',
+        priority,
+      } as const
+      for (let ticket = 0; ticket < 2_000; ticket++) sender.give({ ...fragment, ticket })
+      const burst = sender.granted.splice(0).length
+      sender.run(1_000)
+      return [burst, sender.granted.length]
+    })
+    expect(counts).toEqual([
+      [800, 400],
+      [400, 200],
+      [200, 100],
+      [100, 50],
+    ])
+  })
 })
 
 describe('the bandwidth policy', () => {
@@ -168,9 +192,9 @@ describe('the bandwidth policy', () => {
     ])
   })
 
-  it('batches messages for 20 ms and repeats datagrams only if the link has high latency', () => {
-    expect(new Sender({}, 201).machine.policy('a', 0)).toEqual({ batchMs: 20, repeats: true, isSlow: false })
-    expect(new Sender({}, 200).machine.policy('a', 0)).toEqual({ batchMs: 0, repeats: false, isSlow: false })
+  it('batches messages for 20 ms only if the link has high latency', () => {
+    expect(new Sender({}, 201).machine.policy('a', 0)).toEqual({ batchMs: 20, isSlow: false })
+    expect(new Sender({}, 200).machine.policy('a', 0)).toEqual({ batchMs: 0, isSlow: false })
   })
 })
 

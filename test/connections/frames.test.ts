@@ -3,13 +3,11 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { changedSettings } from '../../client/connections/connections.ts'
-import { Datagrams } from '../../protocol/connections/datagrams.ts'
 import { encodeFrame, type Frame, keyOf, tryDecodeFrame } from '../../protocol/connections/frames.ts'
 import { INTRODUCTIONS_MAX } from '../../protocol/connections/limits.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { Random } from '../sim/random.ts'
 
 const peer = keyOf({
   id: peerIdText(new Uint8Array(32).fill(1)),
@@ -33,7 +31,6 @@ describe('the connection frame codec', () => {
     { kind: 'topology', overlay: 7, message: { kind: 'graft', slot: 'super', isUnderconnected: true } },
     introduce(INTRODUCTIONS_MAX),
     { kind: 'data', overlay: 0xffff_ffff, bytes },
-    { kind: 'datagram', overlay: 7, number: 9, previous: bytes, bytes },
   ])('round-trips a $kind frame', (frame) => {
     expect(tryDecodeFrame(encodeFrame(frame))).toEqual(frame)
   })
@@ -53,16 +50,6 @@ describe('the connection frame codec', () => {
       { numRuns: 2_000 },
     )
   })
-})
-
-it('redundant datagrams reduce 2 % loss to less than 0.1 %, without delivering duplicates', () => {
-  const random = new Random('loss')
-  const [sender, receiver] = [new Datagrams(), new Datagrams()]
-  const heard = Array.from({ length: 20_000 }, (_, i) => sender.pack(Uint8Array.of(i >> 8, i), true))
-    .filter(() => random.below(100) >= 2)
-    .flatMap((datagram) => receiver.unpack(datagram).map(String))
-  expect(new Set(heard).size).toBe(heard.length)
-  expect(heard.length).toBeGreaterThan(19_980)
 })
 
 describe('configure', () => {

@@ -266,3 +266,36 @@ it('emits a missed event after switching to another edge, regardless of what the
   reconnect(clock.nowMs)
   expect(of('missed')).toHaveLength(1)
 })
+
+it('asks its neighbours for confirmations until enough different peers have answered', () => {
+  const { publisherKey, dispatch, receive, wait, next, of, sent } = subscriber()
+  const { message } = next()
+  const confirmed: TopicFrame = { kind: 'confirmed', ids: [message.id] }
+  const questions = () => sent().filter((each) => each.startsWith('confirm '))
+  dispatch({ kind: 'linked', neighbour: 'second tab of a', peer: toyPeer(1) })
+  dispatch({ kind: 'publish', publisherKey, message })
+  dispatch({ kind: 'collect', id: message.id, needed: 2 })
+  for (const from of ['a', 'a', 'second tab of a', 'stranger', RELAY]) receive(from, confirmed)
+  wait(GOSSIP_DEFAULTS.wantMs)
+  expect(questions().slice(4)).toEqual(['confirm b', 'confirm c'])
+  for (const from of ['b', 'c']) receive(from, confirmed)
+  wait(10_000)
+  expect(questions()).toHaveLength(6)
+  expect(of('confirmed')).toMatchObject([{ count: 1 }, { count: 2 }])
+})
+
+it.each([
+  ['valid', ['confirmed a']],
+  ['invalid', []],
+] as const)(
+  'confirms a message only after it has arrived, and only if it is valid: %s',
+  (verdict, expected) => {
+    const { receive, next, sent } = subscriber(verdict)
+    const frame = next()
+    const question: TopicFrame = { kind: 'confirm', ids: [frame.message.id] }
+    receive('a', question)
+    receive(RELAY, frame)
+    receive('a', question)
+    expect(sent().filter((each) => each.startsWith('confirmed'))).toEqual(expected)
+  },
+)

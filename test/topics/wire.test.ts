@@ -3,7 +3,7 @@
 import { deflateRawSync } from 'node:zlib'
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { compress, decompress } from '../../client/topics/codec.ts'
+import { compress, decompress } from '../../client/core/base/deflate.ts'
 import { utf8, Writer } from '../../protocol/core/base/bytes.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
@@ -101,9 +101,9 @@ it('spreads Sybil identities over all groups, and always assigns the same groups
 it('skips compression that saves little, and refuses to inflate a decompression bomb', async () => {
   expect(await compress(crypto.getRandomValues(new Uint8Array(1_000)))).toBeUndefined()
   const zeros = new Uint8Array(100_000)
-  expect((await decompress((await compress(zeros)) as Uint8Array)).length).toBe(zeros.length)
+  expect((await decompress((await compress(zeros)) as Uint8Array, 100_000)).length).toBe(zeros.length)
   const bomb = deflateRawSync(zeros)
-  await expect(decompress(new Writer().u16(bomb.length).bytes(bomb).done())).rejects.toThrow(
+  await expect(decompress(new Writer().u32(bomb.length).bytes(bomb).done(), 100_000)).rejects.toThrow(
     /exceeds its size limit/,
   )
 })

@@ -4,6 +4,7 @@ import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
+import { lazy } from '../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
 import { LINK_MESSAGE_BYTES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
@@ -15,7 +16,6 @@ import type {
   ChannelEvents,
   ChannelOptions,
   Contact,
-  MailReceipt,
   Receipt,
   RoomChannel,
   Schema,
@@ -24,7 +24,7 @@ import type {
 } from '../api.ts'
 import { nowMs, setAlarm, wallClockMs } from '../base/clock.ts'
 import type { OpenHandle } from '../base/handles.ts'
-import { loadFailed } from '../base/lazy-code.ts'
+import { loadFailed, loadPersistently } from '../base/lazy-code.ts'
 import { FAILED, isThenable, Listeners, report } from '../base/listeners.ts'
 import { checkChoice, checkOptions } from '../base/options.ts'
 import type { Endpoint } from '../base/types.ts'
@@ -141,6 +141,9 @@ const CHANNEL_BYTES = 8_192
 /** Added to the size of each waiting message, to account for the memory of its bookkeeping. */
 const WAITING_OVERHEAD_BYTES = 512
 
+/** All calls wait for the same promise, so that messages stay in order while the code loads. */
+const loadCompression = lazy(() => import('./compression.ts').catch(loadFailed))
+
 export function isReservedChannel(name: string): boolean {
   return name.startsWith(RESERVED)
 }
@@ -150,11 +153,12 @@ export function isReservedChannel(name: string): boolean {
  *
  * - a message: channel, id, message
  * - a request: channel, id, message, number
+ * - a compressed message or request: channel, id, compressed message, number or undefined, true
  * - a reply: number, reply. If the listener failed, only the number is sent.
  */
 export class Channels<From extends Contact> {
   readonly #owner: ChannelOwner
-  readonly #channels = new Map<string, NamedChannel<From>>()
+  readonly byName = new Map<string, NamedChannel<From>>()
   readonly #requests: Requests
   /** Request numbers start at a random value, so that a late reply that was meant for an earlier page load matches none of our requests. */
   #lastRequest = Math.floor(Math.random() * 2 ** 32)
@@ -178,7 +182,7 @@ export class Channels<From extends Contact> {
     options: ChannelOptions<Message> = {},
     handle?: ChannelHandle,
   ): RoomChannel<Message, Reply, From> {
-    checkOptions('channel', options, ['schema'])
+    checkOptions('channel', options, ['schema', 'compress'])
     if (typeof name !== 'string') throw new TypeError('channel: the name must be a string')
     if (name === '' || name.length > NAME_LENGTH_MAX)
       throw new RangeError(`channel: the name must have 1 to ${NAME_LENGTH_MAX} characters`)
@@ -188,7 +192,8 @@ export class Channels<From extends Contact> {
     if (chargedTo !== undefined) this.#hold(chargedTo, -CHANNEL_BYTES)
     this.#chargedTo.delete(name)
     const channel = this.#channel(name)
-    const { schema } = options
+    const { schema, compress } = options
+    channel.compresses ||= compress
     if (schema !== undefined && !handle?.signal.aborted) {
       // A message is validated once for all handles. A handle may replace its own schema, since React components make one per render.
       if (schema !== channel.schema && [...channel.validatesFor].some((other) => other !== handle))
@@ -214,7 +219,7 @@ export class Channels<From extends Contact> {
     if (!isWellFormed || !(id instanceof Uint8Array) || id.length !== MESSAGE_ID_BYTES)
       return this.#reject(message, 'invalid')
     this.#owner.tracer?.traceMessage?.(channel, id, message.via)
-    if (isReservedChannel(channel) && !this.#channels.has(channel)) return this.#reject(message, 'invalid')
+    if (isReservedChannel(channel) && !this.byName.has(channel)) return this.#reject(message, 'invalid')
     const named = this.admit(channel, message.from)
     if (named === undefined) this.#reject(message, 'overloaded')
     else named.receive(message)
@@ -227,17 +232,11 @@ export class Channels<From extends Contact> {
 
   /** Returns the channel that a peer has named. Returns undefined if it is new, and the peer has used up its buffer limit. */
   admit(name: string, from: From): NamedChannel<From> | undefined {
-    if (!this.#channels.has(name)) {
+    if (!this.byName.has(name)) {
       if (!this.#hold(from, CHANNEL_BYTES)) return undefined
       this.#chargedTo.set(name, from)
     }
     return this.#channel(name)
-  }
-
-  /** Emits the receipt on the named channel, or on all channels. */
-  emitReceipt(receipt: MailReceipt, channel?: string): void {
-    for (const [name, { listeners }] of this.#channels)
-      if (channel === undefined || channel === name) listeners.emit('receipt', receipt)
   }
 
   /** Rejects requests that the endpoint has not answered. */
@@ -252,7 +251,7 @@ export class Channels<From extends Contact> {
   }
 
   #channel(name: string): NamedChannel<From> {
-    const known = this.#channels.get(name)
+    const known = this.byName.get(name)
     if (known !== undefined) return known
     const calls: ChannelCalls<From> = {
       send: (message, options) => this.#send(name, message, options),
@@ -274,7 +273,7 @@ export class Channels<From extends Contact> {
       isClosed: () => this.#owner.isClosed === true,
       reject: (message, reason) => this.#reject(message, reason),
     })
-    this.#channels.set(name, channel)
+    this.byName.set(name, channel)
     return channel
   }
 
@@ -301,7 +300,7 @@ export class Channels<From extends Contact> {
     const bytes = encodeCbor([this.#owner.room, channel, id, message], 'message')
     checkSize('send', bytes, options)
     this.unsent += counted
-    const sending = this.#owner.send(bytes, options, id, channel)
+    const sending = this.#transmit(channel, bytes, options, id, channel)
     this.#owner.tracer?.traceMessage?.(channel, id, sending)
     const via = await sending.finally(() => {
       this.unsent -= counted
@@ -322,13 +321,20 @@ export class Channels<From extends Contact> {
     const id = newMessageId(0)
     const bytes = encodeCbor([this.#owner.room, channel, id, message, number], 'message')
     checkSize('request', bytes, options)
-    const sending = this.#owner.send(bytes, {
+    const sending = this.#transmit(channel, bytes, {
       ...options,
       to: endpoint,
       isUnordered: isReservedChannel(channel),
     })
     this.#owner.tracer?.traceMessage?.(channel, id, sending)
     return this.#requests.waitForReply({ endpoint, number, sending }, options)
+  }
+
+  #transmit(name: string, ...args: Parameters<ChannelOwner['send']>): ReturnType<ChannelOwner['send']> {
+    const channel = this.#channel(name)
+    return channel.compresses
+      ? loadCompression().then((code) => code.sendCompressed(this.#owner, channel, ...args))
+      : this.#owner.send(...args)
   }
 }
 
@@ -344,8 +350,8 @@ interface ChannelPort<From> {
 
 interface WaitingMessage<From> {
   readonly message: ChannelMessage<From>
-  /** The schema that is validating the message, or has validated it. */
-  schema?: Schema<unknown> | undefined
+  /** The schema that is validating the message, or has validated it. Null until validation begins. */
+  schema: Schema<unknown> | undefined | null
   /** The result of validation. Undefined while an asynchronous schema is still running. */
   checked?: Validation | undefined
   /** How many bytes the message counts against the buffer limits. Undefined until it has to wait for a listener. */
@@ -357,6 +363,8 @@ type ChannelHandle = Pick<OpenHandle, 'signal' | 'guard' | 'own'>
 class NamedChannel<From> {
   readonly api: RoomChannel<unknown, unknown, From>
   schema: Schema<unknown> | undefined
+  /** Once set, this stays set, because an uncompressed message could otherwise overtake one that is being compressed. */
+  compresses: boolean | undefined
   /** The open handles that have asked for the schema. */
   readonly validatesFor = new Set<ChannelHandle>()
   readonly #views = new WeakMap<ChannelHandle, NamedChannel<From>['api']>()
@@ -406,9 +414,11 @@ class NamedChannel<From> {
   }
 
   receive(message: ChannelMessage<From>): void {
-    const waiting = { message }
+    const waiting = { message, schema: null }
     this.#waiting.add(waiting)
-    this.#check(waiting)
+    // A transport that stores messages limits only their compressed size, so they stay compressed until a listener can take them.
+    if (message.handling.isStored && message.values[4]) this.#deliverMessages()
+    else this.#check(waiting)
   }
 
   #check(waiting: WaitingMessage<From>): void {
@@ -422,7 +432,13 @@ class NamedChannel<From> {
     }
     waiting.schema = schema
     waiting.checked = undefined
-    const result = validate(schema, waiting.message.values[2])
+    const { message } = waiting
+    const check = (value: unknown) => validate(schema, value)
+    const result = message.values[4]
+      ? loadPersistently(loadCompression, this.#port.isClosed).then(
+          (code) => code?.validateCompressed(message, check) ?? {},
+        )
+      : check(message.values[2])
     if (result instanceof Promise) void result.then(done)
     else done(result)
   }
@@ -476,7 +492,7 @@ class NamedChannel<From> {
       id: toBase64url(id),
       sentAt: new Date(id.slice(SENT_AT_OFFSET).reduce((ms, byte) => ms * 256 + byte)),
     })
-    const isRequest = values.length >= 4
+    const isRequest = values[3] !== undefined
     if (!isRequest && !results.some(isThenable)) return handling.finish()
     this.#port.busy.add(handling)
     void Promise.all(results).then((results) => {

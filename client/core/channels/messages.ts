@@ -34,19 +34,12 @@ export interface ChannelOwner {
   endpointOf(to: To): Endpoint
   /** Throws `not-allowed` if the user may not send on these channels. */
   checkRight(to: To | undefined): void
-  /** Returns the endpoints that receive a file that is sent to everyone. Throws if they are not known right now. */
-  audience(): readonly Endpoint[]
+  /** Returns the endpoints that receive a file that is sent to everyone in a room, or undefined if they are not known right now. */
+  audience?(): readonly Endpoint[] | undefined
   /** Called when a message is rejected because too many messages are already waiting for a listener. */
   overflowed?(message: ReceivedMessage): void
   openStream(endpoint: Endpoint): Promise<PeerStream>
   dropped(reason: DropReason): void
-}
-
-/** Resolves when the message has been handled or refused. Use this for transports that cannot report the outcome to the sender. */
-export function whenHandled(receive: (handling: Handling) => void, isStored = false): Promise<void> {
-  return new Promise((resolve) =>
-    receive({ isStored, accept() {}, refuse: () => resolve(), finish: () => resolve() }),
-  )
 }
 
 export interface ReceivedMessage {

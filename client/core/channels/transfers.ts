@@ -7,8 +7,9 @@
 import { concat } from '../../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { ByteStream, CallOptions, IncomingFile, To } from '../api.ts'
-import { checkOptions } from '../base/options.ts'
+import { SHARES } from '../../../protocol/core/base/traffic.ts'
+import type { ByteStream, IncomingFile, StreamOptions, To } from '../api.ts'
+import { checkChoice, checkOptions } from '../base/options.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { CallLimits } from '../base/within.ts'
 import type { PeerStream } from '../streams/stream.ts'
@@ -35,11 +36,13 @@ export type Owner = Pick<ChannelOwner, 'room' | 'audience' | 'endpointOf' | 'che
 export async function openStream(
   owner: Owner,
   channel: string,
-  options: CallOptions & { readonly to: To } = {} as never,
+  options: StreamOptions & { readonly to: To } = {} as never,
 ): Promise<ByteStream> {
-  checkOptions('open', options, ['to', 'timeoutMs', 'signal'])
+  checkOptions('open', options, ['to', 'share', 'timeoutMs', 'signal'])
+  checkChoice('open: share', options.share ?? 'bulk', SHARES)
   if (options.to === undefined) throw new TypeError('open: `to` is missing; a stream goes to one peer')
   const stream = await begin(owner, endpointOf(owner, options.to), [channel], options)
+  stream.share = options.share ?? 'bulk'
   await stream.untilAccepted()
   return stream
 }

@@ -6,17 +6,16 @@
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import type { LinkSettings } from '../../../protocol/core/link/limits.ts'
 import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
 import type { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import type { ClientEvents, ConnectOptions, SendOptions, Via, Waypost } from '../api.ts'
+import type { ClientEvents, ConnectOptions, Via, Waypost } from '../api.ts'
 import type { Endpoint, PeerId, WaypostStream } from '../base/types.ts'
 import type { EdgeClock } from '../edge/edge-clock.ts'
 import type { Extensions } from '../extensions.ts'
 import type { Identity, IdentityLifecycle, OpenIdentity } from '../identity/identity.ts'
 import type { Storage } from '../identity/storage.ts'
 import type { Circuit, Forward } from '../link/circuit.ts'
-import type { DeliveryCounts } from '../link/peer-link.ts'
+import type { DeliveryCounts, LinkSendOptions, PeerLinkSettings } from '../link/peer-link.ts'
 import type { ActiveRoom } from '../room/active-room.ts'
 import type { SelectiveRoom, SelectiveRoomOptions } from '../room/selective-room.ts'
 import type { EdgeAccess, EdgeDirectory } from './edge-directory.ts'
@@ -48,12 +47,13 @@ export interface FeatureHost {
   /**
    * Sends bytes to the same feature on a connected peer: to one endpoint, or to the peer's latest endpoint. Resolves when the endpoint has
    * them. Rejects with `queue-full` if too many messages wait for the peer. Hidden and large rooms do not create links automatically, so
-   * pass `mayHandshake` to establish a link through the room first.
+   * pass `mayHandshake` to establish a link through the room first. Under a bandwidth limit, a reliable message uses `share`, which
+   * is `live` by default.
    */
   send(
     to: Endpoint | PeerId,
     bytes: Uint8Array,
-    options?: Pick<SendOptions, 'reliable' | 'priority'> & { readonly mayHandshake?: boolean },
+    options?: Pick<LinkSendOptions, 'priority' | 'share'> & { reliable?: boolean; mayHandshake?: boolean },
   ): Promise<void>
   /** Calls the handler for each message from the same feature on a peer. The handler may keep the bytes. */
   onMessage(handler: (from: Endpoint, bytes: Uint8Array) => void): void
@@ -147,7 +147,7 @@ export interface LinkControl {
   readonly isEdgeClosed: boolean
   readonly all: readonly LinkView[]
   /** Applies validated settings to all current and future links. */
-  configure(settings: LinkSettings): void
+  configure(settings: PeerLinkSettings): void
   /** Returns the link to an endpoint, or to the peer's latest endpoint. */
   of(endpoint: Endpoint | PeerId): LinkView | undefined
   /** Returns what has been measured on the link's current path. The relay has no jitter or loss, because it is not pinged. */

@@ -158,11 +158,11 @@ class FeatureRegistry implements ClientFeatures {
         feature.peerHandlers.push(handler)
         for (const link of this.#connected) handler(link, true)
       },
-      send: async (to, bytes, { reliable = true, priority = 'normal', mayHandshake = false } = {}) => {
+      send: async (to, bytes, { reliable = true, mayHandshake = false, ...options } = {}) => {
         const link = linkTo(to)
         if (!link?.isReachable && !(mayHandshake && link?.via)) throw unreachable(to)
         const message = encodeFeatureMessage({ feature: name, bytes })
-        if (reliable) await link.send('service', message, { priority })
+        if (reliable) await link.send('service', message, { share: 'live', ...options })
         else link.sendDatagram(message)
       },
       onMessage: (handler) => void feature.messageHandlers.push(handler),
@@ -292,7 +292,10 @@ function routerPort(client: WaypostClient): RouterPort {
     },
     endpointOf: (to, what) => client.linkTo(to, what),
     sendByLink: (to, data, options) => client.send(data, { ...options, to }),
-    emitReceipt: (receipt, channel) => client.channels.emitReceipt(receipt, channel),
+    emitReceipt: (receipt, channel) => {
+      for (const [name, { listeners }] of client.channels.byName)
+        if (channel === undefined || channel === name) listeners.emit('receipt', receipt)
+    },
     isBlocked: async (peer) =>
       client.parts.isPersistent
         ? (await client.parts.storage?.get(BLOCKED + peer).catch(() => {})) !== undefined

@@ -41,8 +41,8 @@ export function linkControl(
     },
     qualityOf: (endpoint) => qualityOf(find(endpoint)),
     onChange,
-    configure: ({ queueMessagesMax, messageTtlMs, pingIntervalMs, priorityRatio }) => {
-      Object.assign(links.settings, { queueMessagesMax, messageTtlMs, pingIntervalMs, priorityRatio })
+    configure: (settings) => {
+      Object.assign(links.settings, settings)
       for (const link of links.all.values()) link.wake()
     },
     connect: (endpoint) => find(endpoint)?.connect(),

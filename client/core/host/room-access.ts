@@ -59,6 +59,11 @@ export function roomAccess(client: WaypostClient, name: string, isOpen = true): 
     requireSend: () =>
       client.rooms.get(name)?.connection.machine.roster.requireRight(client.parts.identity, 'send'),
     exclude: (isExcluded) => view?.refilter(isExcluded),
-    emitFrom: (member, emit) => view?.emitFrom(member, emit),
+    emitFrom: (member, emit) =>
+      view?.admitContent(
+        member,
+        (peer) => emit(view.shared, peer),
+        () => client.dropped('not-allowed'),
+      ),
   }
 }

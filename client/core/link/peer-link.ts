@@ -7,7 +7,7 @@ import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
-import type { PathName } from '../../../protocol/core/base/traffic.ts'
+import type { PathName, Share } from '../../../protocol/core/base/traffic.ts'
 import {
   LINK_QUEUE_MESSAGES_MAX,
   LINK_TTL_MS,
@@ -20,6 +20,7 @@ import {
   LinkMachine,
   type ReadPosition,
 } from '../../../protocol/core/link/machine.ts'
+import type { Gate } from '../../../protocol/core/link/sender.ts'
 import { DATAGRAMS_HELD_MAX, DATAGRAMS_HELD_MS } from '../../../protocol/core/session/key-exchange/limits.ts'
 import { DIRECT_WAITS_MS } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { DeclineReason, Rejection } from '../../../protocol/core/wire/frame-registry.ts'
@@ -152,12 +153,23 @@ export interface Handling {
 /** The `Handling` for datagrams and broadcasts, whose senders do not wait for an acknowledgement. */
 export const UNACKNOWLEDGED: Handling = { accept() {}, refuse() {}, finish() {} }
 
+/** Applies bandwidth limits to reliable messages. Both methods return undefined if no limit applies. */
+export interface MessageShaper {
+  gateOf(link: Endpoint & { wake(): void }, lane: Lane, options: LinkSendOptions): Gate | undefined
+  /** Resolves when a frame of this size may be sent to the edge, which forwards it to a whole room. */
+  broadcastTurn(bytes: number): Promise<unknown> | undefined
+}
+
+export interface PeerLinkSettings extends LinkSettings {
+  readonly shaper?: MessageShaper
+}
+
 export interface PeerLinkOptions {
   readonly endpoint: Endpoint
   /** True on exactly one side. It decides whose handshake and whose offer wins if both sides start at once. */
   readonly isFirst: boolean
   readonly counts: DeliveryCounts
-  readonly settings: LinkSettings
+  readonly settings: PeerLinkSettings
   /** The position up to which an earlier link to this endpoint had received messages. */
   readonly resumeAt: ReadPosition | undefined
   makeSecure(listener: SecureLinkListener): SecureLink
@@ -180,6 +192,8 @@ export interface LinkListener {
 
 export interface LinkSendOptions {
   readonly priority?: Priority
+  /** Default: `live`. Streams are shaped elsewhere, and the client's own service messages must not wait, so those lanes default to `exempt`. */
+  readonly share?: Share | 'exempt'
   readonly timeoutMs?: number
   readonly signal?: AbortSignal
 }
@@ -187,7 +201,7 @@ export interface LinkSendOptions {
 export class PeerLink implements Endpoint, ConnectableLink {
   readonly id: PeerId
   readonly connectionId: string
-  readonly settings: LinkSettings
+  readonly settings: PeerLinkSettings
   /** True once the application is in a room with the endpoint. Until then, only features use the link. */
   isVisible = false
   /** The rights that apply while the endpoint is in none of the application's rooms. */
@@ -328,9 +342,11 @@ export class PeerLink implements Endpoint, ConnectableLink {
     if (lane !== 'service') this.connect()
     else if (!this.isReachable) this.secure.want()
     const deadlineMs = nowMs() + timeoutMs
+    const gate = this.settings.shaper?.gateOf(this, lane, options)
     const sending = this.#deliveries.begin(
       signal,
-      (token) => this.#runner.dispatch({ kind: 'send', token, lane, data: bytes, deadlineMs, priority }),
+      (token) =>
+        this.#runner.dispatch({ kind: 'send', token, lane, data: bytes, deadlineMs, gate, priority }),
       (token) => this.#runner.dispatch({ kind: 'cancel', token }),
     )
     this.meter?.track(bytes.length, sending)

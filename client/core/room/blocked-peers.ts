@@ -21,13 +21,8 @@ export async function block(client: BlockingClient, peer: string, isBlocked: boo
   await client.parts.storage?.commit(new Map([[BLOCKED + peer, isBlocked ? new Uint8Array() : undefined]]))
 }
 
-export async function restoreBlocked(client: BlockingClient): Promise<void> {
-  for (const [key] of (await client.parts.storage?.list(BLOCKED)) ?? [])
-    setBlocked(client, key.slice(BLOCKED.length), true)
-}
-
 /** Hides the endpoints of a peer from all rooms, or shows them again. A blocked peer gets no direct connection. */
-function setBlocked({ links, views }: BlockingClient, peer: string, isBlocked: boolean): void {
+export function setBlocked({ links, views }: BlockingClient, peer: string, isBlocked: boolean): void {
   if (links.blocked.has(peer) === isBlocked) return
   if (isBlocked) links.blocked.add(peer)
   else links.blocked.delete(peer)

@@ -7,6 +7,7 @@ import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { ClientParts } from '../client-parts.ts'
 import type { Links } from '../link/links.ts'
+import type { RoomConnection } from './room-connection.ts'
 
 export interface BroadcastOwner {
   readonly parts: ClientParts
@@ -16,33 +17,35 @@ export interface BroadcastOwner {
 
 /** Members are identified by their connection ids. */
 interface BroadcastPort {
-  sendToMember(member: string, bytes: Uint8Array): void
-  sendToRoom(payload: Uint8Array, token: number): void
-  receive(member: string, bytes: Uint8Array): void
-  dropped(member: string, reason: DropReason): void
+  readonly connection: RoomConnection
+  readonly delivery: {
+    sendUnordered(member: string, bytes: Uint8Array, options: object, lane: 'service'): Promise<unknown>
+  }
+  receive(from: Endpoint, bytes: Uint8Array): void
+  lost(member: string): void
 }
 
 export class Broadcasts {
   readonly #session: GroupSession
   readonly #port: BroadcastPort
+  readonly #client: BroadcastOwner
   #alarm: Alarm | undefined
   #isClosed = false
 
-  private constructor(session: GroupSession, port: BroadcastPort) {
+  private constructor(session: GroupSession, port: BroadcastPort, client: BroadcastOwner) {
     this.#session = session
     this.#port = port
+    this.#client = client
   }
 
   static async open(
-    { suite, network, identity }: ClientParts,
-    room: string,
+    client: BroadcastOwner,
     members: readonly string[],
     port: BroadcastPort,
   ): Promise<Broadcasts> {
-    const broadcasts = new Broadcasts(
-      await GroupSession.open(suite, { network, room, self: identity.connectionId }),
-      port,
-    )
+    const { suite, network, identity } = client.parts
+    const scope = { network, room: port.connection.name, self: identity.connectionId }
+    const broadcasts = new Broadcasts(await GroupSession.open(suite, scope), port, client)
     for (const member of members) broadcasts.arrived(member)
     return broadcasts
   }
@@ -87,13 +90,24 @@ export class Broadcasts {
 
   /** The session's calls resolve in the order in which they were made. */
   async #perform(call: Promise<readonly BroadcastEffect[]>, token = 0): Promise<void> {
-    const effects = await call
-    if (this.#isClosed) return
-    for (const effect of effects) {
-      if (effect.kind === 'toMember') this.#port.sendToMember(effect.member, effect.bytes)
-      else if (effect.kind === 'toRoom') this.#port.sendToRoom(effect.payload, token)
-      else if (effect.kind === 'deliver') this.#port.receive(effect.from, effect.data)
-      else this.#port.dropped(effect.from, effect.reason)
+    const { links } = this.#client
+    const { connection, delivery } = this.#port
+    for (const effect of await call) {
+      if (this.#isClosed) return
+      if (effect.kind === 'toRoom') {
+        const turn = links.settings.shaper?.broadcastTurn(effect.payload.length)
+        if (turn !== undefined) await turn
+        if (!this.#isClosed) connection.dispatch({ kind: 'broadcast', token, payload: effect.payload })
+      } else if (effect.kind === 'toMember')
+        // If a key is lost, the member requests the key again, along with the messages that it could not decrypt.
+        delivery.sendUnordered(effect.member, effect.bytes, {}, 'service').catch(() => {})
+      else if (effect.kind === 'deliver') {
+        const from = links.all.get(effect.from)
+        if (from !== undefined) this.#port.receive(from, effect.data)
+      } else {
+        this.#client.dropped(effect.reason)
+        this.#port.lost(effect.from)
+      }
     }
     this.#setAlarm()
   }

@@ -378,24 +378,18 @@ export class RoomDelivery {
   openBroadcasts(): Promise<Broadcasts | undefined> {
     if (this.#broadcasts !== undefined) return this.#broadcasts
     const members = [...this.#members.keys()] // Later changes are applied when the code has loaded.
-    const { name: room } = this.#connection
-    const { parts, links, dropped } = this.#client
     this.#broadcasts = loadPersistently(
       () => import('./broadcasts.ts'),
       () => this.#hasEnded,
     ).then((code) =>
-      code?.Broadcasts.open(parts, room, members, {
-        // If a key is lost, the member requests the key again, along with the messages that it could not decrypt.
-        sendToMember: (member, bytes) =>
-          void this.sendUnordered(member, bytes, {}, 'service').catch(() => {}),
-        sendToRoom: (payload, token) => this.#connection.dispatch({ kind: 'broadcast', token, payload }),
-        receive: (member, bytes) => {
-          const from = links.all.get(member)
-          const message = from && this.#decode(from, bytes)
+      code?.Broadcasts.open(this.#client, members, {
+        connection: this.#connection,
+        delivery: this,
+        receive: (from, bytes) => {
+          const message = this.#decode(from, bytes)
           if (message !== undefined) this.#listener.receive({ ...message, via: 'relay' })
         },
-        dropped: (member, reason) => {
-          dropped(reason)
+        lost: (member) => {
           if (this.#members.has(member)) this.#inbox.dispatch({ kind: 'frameLost', member })
         },
       }),

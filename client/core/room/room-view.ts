@@ -104,7 +104,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   /** The members that have been announced to the application. */
   readonly #listed = new Set<Member<Presence>>()
   #peers: readonly Peer<Presence>[] | undefined
-  readonly #shared: Shared<RoomEvents<Presence>>
+  readonly shared: Shared<RoomEvents<Presence>>
   readonly channels = new Channels<Peer<Presence>>(this)
   #presence: Partial<Presence> = {}
   #version = 0
@@ -126,13 +126,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     })
     this.#setPresence(presence)
     const events = ['join', 'leave', 'update', 'presence', 'missed', 'media'] as const
-    this.#shared = new Shared<RoomEvents<Presence>>(`the room '${this.room}'`, events, () => this.close())
+    this.shared = new Shared<RoomEvents<Presence>>(`the room '${this.room}'`, events, () => this.close())
   }
 
   /** Returns a new handle for `join()`. */
   open(): Room<Presence> {
     const view = this
-    const handle = new OpenHandle(this.#shared)
+    const handle = new OpenHandle(this.shared)
     handle.onListener = () => this.#hasMissedUnknownSender && this.#missed()
     const none: never[] = []
     const room: Room<Presence> = handle.expose<Omit<Room<Presence>, keyof Handle>>({
@@ -248,7 +248,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   stateChanged(state: HandleState, error?: WaypostError): void {
     if (state === this.#state || this.#state === 'closed') return
     this.#state = state
-    if (state === 'closed') this.#stop(error ?? this.#shared.closedError())
+    if (state === 'closed') this.#stop(error ?? this.shared.closedError())
     else {
       this.delivery.setOnline(state === 'connected')
       this.#dispatch({ kind: state === 'connected' ? 'entered' : 'interrupted' })
@@ -256,7 +256,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     for (const endpoint of this.everyone)
       if (state === 'reconnecting') this.reachChanged(endpoint)
       else this.pathChanged(endpoint.connectionId)
-    if (state === this.#state) this.#shared.setState(state, error)
+    if (state === this.#state) this.shared.setState(state, error)
   }
 
   // ---- the membership machine ----------------------------------------------------------------------------------------
@@ -282,12 +282,12 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
         member.access = endpoint.access
         this.#listed.add(member)
         this.#peers = undefined
-        return void (effect.kind !== 'listed' && this.#shared.emit(effect.kind, member.peer))
+        return void (effect.kind !== 'listed' && this.shared.emit(effect.kind, member.peer))
       }
       case 'leave':
         this.#listed.delete(member)
         this.#peers = undefined
-        return void this.#shared.emit('leave', member.peer)
+        return void this.shared.emit('leave', member.peer)
       case 'silenced':
         return this.delivery.forget(effect.member, this.#isHidden(endpoint))
       case 'forgotten':
@@ -306,13 +306,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   #missed(connectionId?: string): void {
     if (connectionId === undefined) {
       // This can happen before `join()` resolves, so the event is deferred until the application adds a listener.
-      this.#hasMissedUnknownSender = ![...this.#shared.handles].some(({ listeners }) =>
+      this.#hasMissedUnknownSender = ![...this.shared.handles].some(({ listeners }) =>
         listeners.has('missed'),
       )
-      return void (this.#state !== 'closed' && this.#shared.emit('missed', undefined))
+      return void (this.#state !== 'closed' && this.shared.emit('missed', undefined))
     }
     const member = this.#members.get(connectionId)
-    if (member !== undefined && !lacks(member.endpoint, DENIED.send)) this.#shared.emit('missed', member.peer)
+    if (member !== undefined && !lacks(member.endpoint, DENIED.send)) this.shared.emit('missed', member.peer)
   }
 
   /** Hides the endpoints that the application has blocked or a feature has excluded, and shows the others again. */
@@ -335,7 +335,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   updatePresence(changes: Partial<Presence>): void {
     this.#setPresence(changes)
     this.#dispatch({ kind: 'ownPresenceChanged' })
-    this.#shared.emit('presence', this.#presence)
+    this.shared.emit('presence', this.#presence)
   }
 
   #setPresence(changes: Partial<Presence>): void {
@@ -415,18 +415,6 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#admit({ from, bytes, followsJoin: true, proceed, refuse: () => this.dropped('not-a-member') })
   }
 
-  /** See `RoomAccess.emitFrom`. */
-  emitFrom(
-    from: Endpoint,
-    emit: (listeners: Pick<Shared<RoomEvents<Presence>>, 'emit'>, from: Peer<Presence>) => void,
-  ): void {
-    this.admitContent(
-      from,
-      (peer) => emit(this.#shared, peer),
-      () => this.dropped('not-allowed'),
-    )
-  }
-
   /** Calls `receive` for a stream or a call once its sender is a member with the right to send. */
   admitContent(from: Endpoint, receive: (peer: Peer<Presence>) => void, refuse: Arrival['refuse']): void {
     const proceed = () => {
@@ -480,7 +468,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   async send(bytes: Uint8Array, { to, ...options }: OwnerSendOptions): Promise<Via> {
-    if (this.#state === 'closed') throw this.#shared.closedError()
+    if (this.#state === 'closed') throw this.shared.closedError()
     const { links } = this.#client
     links.messageAtMs = nowMs()
     if (options.reliable === false) {
@@ -514,16 +502,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
       .filter((endpoint) => this.#isMember(endpoint.connectionId))
   }
 
-  audience(): readonly Endpoint[] {
-    if (this.#state === 'closed') throw this.#shared.closedError()
+  audience(): readonly Endpoint[] | undefined {
+    if (this.#state === 'closed') throw this.shared.closedError()
     const { everyone } = this
-    if (everyone.length > 0 || this.#state === 'connected') return everyone
-    const hint = "Send it again when `room.state` is 'connected'."
-    throw new WaypostError(
-      'edge-unreachable',
-      `the room '${this.room}' is reconnecting, so we do not know who is in it`,
-      { hint },
-    )
+    return everyone.length > 0 || this.#state === 'connected' ? everyone : undefined
   }
 
   /** Returns the peer's reachable endpoint from which we most recently received something. */
@@ -534,7 +516,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   #endpointsOf(to: To): readonly KnownMember[] {
-    if (this.#state === 'closed') throw this.#shared.closedError()
+    if (this.#state === 'closed') throw this.shared.closedError()
     const { id, userId, connectionId } = addressOf(to)
     const member = this.#members.get(connectionId ?? '')
     if (member !== undefined && this.#isMember(member.endpoint.connectionId)) return [member.endpoint]

@@ -11,7 +11,7 @@ import {
   StreamsMachine,
 } from '../../../protocol/core/streams/machine.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
-import { PeerStream, type StreamPort, TIMED_OUT } from './stream.ts'
+import { PeerStream, resetError, type StreamPort, TIMED_OUT } from './stream.ts'
 
 export interface LinkStreamsOptions {
   readonly peer: PeerId
@@ -145,11 +145,9 @@ export class LinkStreams {
           return new WaypostError('timeout', 'the peer gave up, because the transfer made no progress', {
             hint: 'The peer can allow more time with `timeoutMs`.',
           })
-        return new WaypostError(
-          'reset',
-          why === 'reset' ? 'the peer reset the stream' : 'the peer stopped reading',
-          { cause: code },
-        )
+        return resetError(why === 'reset' ? 'the peer reset the stream' : 'the peer stopped reading', {
+          cause: code,
+        })
       }
       case 'refused':
         return new WaypostError(
@@ -158,7 +156,7 @@ export class LinkStreams {
           { cause: failure.reason },
         )
       case 'over-window':
-        return new WaypostError('reset', 'the peer exceeded the window of the stream')
+        return resetError('the peer exceeded the window of the stream')
       case 'lost':
         if (this.#isClosing) return new WaypostError('closed', 'this Waypost is closed')
         return new WaypostError(

@@ -79,6 +79,13 @@ export interface Remote {
   siblings(): readonly Endpoint[]
 }
 
+export function resetError(problem: string, options?: { readonly cause?: unknown }): WaypostError {
+  return new WaypostError('reset', problem, {
+    ...options,
+    hint: 'The stream was aborted. `cause` holds the code, if any.',
+  })
+}
+
 export interface StreamPort {
   readonly remote: Remote
   dispatch(input: StreamsInput): void
@@ -222,7 +229,7 @@ export class PeerStream implements WaypostStream {
   reset(code = 0): void {
     if (!isCode(code)) throw new RangeError(`reset: the code must be a whole number from 0 to ${CODE_MAX}`)
     const options = { cause: code, hint: '`cause` is the code that was passed to `reset()`.' }
-    this.#discard(new WaypostError('reset', 'the stream was reset by this side', options), code)
+    this.#discard(resetError('the stream was reset by this side', options), code)
   }
 
   /**

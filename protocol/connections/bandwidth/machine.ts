@@ -8,7 +8,7 @@
 //    not count towards any limit.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
-import { type Priority, PriorityQueue } from '../../core/base/priority-queue.ts'
+import { PRIORITIES, type Priority, PriorityQueue } from '../../core/base/priority-queue.ts'
 import { SHARES, type Share } from '../../core/base/traffic.ts'
 import { LIVE_MS, SLOW_KBPS } from '../limits.ts'
 import type { ConnectionSettings } from '../settings.ts'
@@ -58,6 +58,11 @@ export interface Limit {
 
 export type BandwidthInput =
   | ({ readonly kind: 'message'; readonly forOthers: boolean } & Request)
+  /**
+   * A fragment that is waiting in a link's queue. It is neither batched nor refused, because each lane asks for only one at a time.
+   * `isCounted` marks the beginning of a channel message, which counts towards `sendsPerSecond`.
+   */
+  | ({ readonly kind: 'fragment'; readonly isCounted: boolean } & Request)
   /** A stream may be granted fewer bytes than it requested. */
   | ({ readonly kind: 'stream' } & Request)
   /** The peer acknowledged data from our streams, or sent us data on its streams. */
@@ -80,8 +85,6 @@ export type BandwidthEffect =
 export interface SendPolicy {
   /** How long messages are delayed so that several of them can share a packet. */
   readonly batchMs: number
-  /** If true, each unreliable message also contains the previous one, as in RFC 2198. */
-  readonly repeats: boolean
   /** On a slow link, only `high` and `critical` messages are forwarded for other peers. */
   readonly isSlow: boolean
 }
@@ -93,6 +96,8 @@ const SAMPLE_MS = 1_000
 class PeerState {
   readonly upload = new Bucket()
   readonly forwarded = new Bucket()
+  /** One bucket of messages for each priority. */
+  readonly sends = PRIORITIES.map(() => new Bucket())
   /** Enforces the rate limit that the peer has requested. */
   readonly requested = new Bucket()
   limit: (Limit & { readonly untilMs: number }) | undefined
@@ -211,6 +216,7 @@ const RESEND_LIMIT_MS = LIVE_MS / 3
 const SLOW_MS = 60_000
 /** The per-peer forwarding limit never shrinks below this fraction of its setting. */
 const FORWARD_FACTOR_MIN = 0.05
+const KILOBIT_BYTES = 125
 const UNLIMITED = Number.POSITIVE_INFINITY
 
 export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
@@ -236,6 +242,12 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     return atMs === UNLIMITED ? undefined : Math.ceil(atMs)
   }
 
+  /** Returns false if no limit applies to a message, which can then bypass this machine. */
+  limitsMessage(isCounted: boolean): boolean {
+    const { uploadKbps, peerUploadKbps, sendsPerSecond } = this.#config.settings
+    return Math.min(uploadKbps, peerUploadKbps, isCounted ? sendsPerSecond : UNLIMITED) < UNLIMITED
+  }
+
   /** Returns false if no limit applies to a stream. Such a stream can bypass this machine. */
   limitsStream(peer: string, share: Request['share'], nowMs: number): boolean {
     const { uploadKbps, peerUploadKbps } = this.#config.settings
@@ -257,9 +269,9 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     const bottleneckKbps =
       congested !== undefined && nowMs < congested.atMs + SLOW_MS ? congested.kbps : UNLIMITED
     if (Math.min(uploadKbps, peerUploadKbps, bottleneckKbps) < SLOW_KBPS)
-      return { batchMs: SLOW_BATCH_MS, repeats: false, isSlow: true }
+      return { batchMs: SLOW_BATCH_MS, isSlow: true }
     const isFar = (this.#config.roundTripOf(peer) ?? 0) > FAR_MS
-    return { batchMs: isFar ? FAR_BATCH_MS : 0, repeats: isFar, isSlow: false }
+    return { batchMs: isFar ? FAR_BATCH_MS : 0, isSlow: false }
   }
 
   receive(input: BandwidthInput, nowMs: number): readonly BandwidthEffect[] {
@@ -277,6 +289,8 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     switch (input.kind) {
       case 'message':
         return this.#message(input, input.forOthers)
+      case 'fragment':
+        return this.#fragment(input, input.isCounted)
       case 'stream':
         return this.#stream(input)
       case 'moved':
@@ -312,6 +326,17 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     if (priority === 'critical') return this.#delay(request, atMs)
     if (state.batchUntilMs <= this.#nowMs) state.batchUntilMs = this.#nowMs + batchMs
     this.#delay(request, Math.max(atMs, state.batchUntilMs))
+  }
+
+  #fragment(request: Request, isCounted: boolean): void {
+    const { peerUploadKbps, sendsPerSecond, priorityRatio, burstMs } = this.#config.settings
+    const { upload, sends } = this.#state(request.peer)
+    const rank = PRIORITIES.indexOf(request.priority)
+    const perSecond = sendsPerSecond * priorityRatio ** (PRIORITIES.indexOf('normal') - rank)
+    // A bucket counts kilobits, so each message is charged as one of them.
+    const countedAtMs = isCounted ? sends[rank]?.reserve(KILOBIT_BYTES, perSecond, burstMs, this.#nowMs) : 0
+    const atMs = upload.reserve(request.bytes, peerUploadKbps, burstMs, this.#nowMs)
+    this.#delay(request, Math.max(atMs, countedAtMs ?? 0))
   }
 
   /**

@@ -21,18 +21,17 @@ export const HINTS = {
   'peer-unreachable': 'Only `waypost.channel().send` reaches offline peers, and both need an `identity`.',
   declined: 'The peer rejected the request, or could not answer it.',
   rejected: 'See `tally`.',
-  reset: 'The peer aborted the stream. `cause` holds the code that it gave.',
   'mailbox-full': 'Try again after the peer has come online and read its mail.',
   'not-found': 'It may not exist yet, or its peers may be offline.',
   'storage-failed': 'Check that the disk has space and that storage is permitted. `cause` has the details.',
-  'too-few-peers': 'Set `hop: true` on computers that stay online.',
   unverified: 'A peer sent data that failed verification. Ask another peer.',
   'identity-conflict': 'Pass `identity: { name, secret }`.',
   'identity-replaced': 'Connect again, which calls `secret()` again.',
 } as const
 
-/** Codes that only documents report. Each such error brings its own hint, so that other pages do not download the text. */
+/** Codes that only documents, streams and other features report. Each such error brings its own hint, so that other pages do not download the text. */
 type DocumentCode = 'removed' | 'read-only' | 'damaged' | 'checkpoint-mismatch' | 'internal'
+type LazyCode = DocumentCode | 'reset' | 'too-few-peers'
 
 export type IdentityCode =
   | 'identity-unknown'
@@ -46,7 +45,7 @@ export type IdentityCode =
   | 'wrong-passphrase'
   | 'backup-damaged'
 
-export type ErrorCode = keyof typeof HINTS | IdentityCode | DocumentCode | 'signed-out' | 'unsent-work'
+export type ErrorCode = keyof typeof HINTS | IdentityCode | LazyCode | 'signed-out' | 'unsent-work'
 
 /**
  * A failure that the application may want to handle. Branch on `code`, because the wording of the message can change.

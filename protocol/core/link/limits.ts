@@ -30,6 +30,7 @@ export interface LinkSettings {
   readonly priorityRatio?: number
   /** Undefined until configured, so that its default loads with the code for direct connections. */
   readonly pingIntervalMs?: number
+  readonly redundancy?: 'auto' | 'off'
 }
 /** The bounds of the retransmission timeout. The timeout starts at twice the round-trip time, and doubles each time it expires. */
 export const RESEND_MIN_MS = 500

@@ -29,8 +29,9 @@ import {
 import { LINK_OVERHEAD_BYTES, LINK_WINDOW_BYTES, RESEND_MIN_MS } from './limits.ts'
 import type { PathHealth } from './path-health.ts'
 import { type Acknowledgement, ReceivingLane, type UnreadBytes } from './receiver.ts'
+import type { Unpacked } from './redundancy.ts'
 import { smoothed } from './round-trip.ts'
-import { SendingLane } from './sender.ts'
+import { type Gate, SendingLane } from './sender.ts'
 
 /** The minimum interval between acknowledgements on a lane. The first acknowledgement after a pause is sent immediately. */
 const ACK_SPACING_MS = 10
@@ -58,6 +59,7 @@ export type LinkInput =
       readonly data: Uint8Array
       readonly deadlineMs: number
       readonly priority?: Priority
+      readonly gate?: Gate | undefined
     }
   | { readonly kind: 'cancel'; readonly token: number }
   | { readonly kind: 'datagram'; readonly data: Uint8Array }
@@ -232,15 +234,16 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   #receive(input: LinkInput, nowMs: number): void {
     switch (input.kind) {
       case 'send': {
-        const { token, lane, data, deadlineMs, priority = 'normal' } = input
-        return this.#sending[lane].push({ token, data, deadlineMs, priority, cut: 0, expired: false })
+        const { token, lane, data, deadlineMs, gate, priority = 'normal' } = input
+        return this.#sending[lane].push({ token, data, deadlineMs, gate, priority, cut: 0, expired: false })
       }
       case 'cancel':
         for (const lane of LANES) this.#sending[lane].cancel(input.token)
         return
       case 'datagram':
-        if (this.#path !== undefined)
-          this.#transmit(this.#path, 'gossip', { kind: 'linkDatagram', data: input.data }, nowMs)
+        if (this.#path === undefined) return
+        for (const data of (this.#path === 'webrtc' && this.#direct?.pack(input.data, nowMs)) || [input.data])
+          this.#transmit(this.#path, 'gossip', { kind: 'linkDatagram', data }, nowMs)
         return
       case 'frame':
         return this.#frame(input.path, input.bytes, nowMs)
@@ -308,7 +311,9 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     for (;;) {
       const frame = sending.next(this.#epoch, path, nowMs)
       if (frame === undefined) return
-      this.#transmit(path, CHANNEL_OF[sending.lane], frame, nowMs)
+      this.#transmitAll(path, [frame], nowMs)
+      if (this.#relayUp && this.#direct)
+        this.#transmitAll(path === 'relay' ? 'webrtc' : 'relay', this.#direct.copiesOf(sending, this.#epoch))
     }
   }
 
@@ -322,8 +327,11 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
         return this.#data(frame, path)
       case 'linkAck':
         return this.#acknowledged(frame, path, nowMs)
-      case 'linkDatagram':
-        return this.#emit({ kind: 'deliverDatagram', data: frame.data, via: path })
+      case 'linkDatagram': {
+        const { data, report }: Unpacked = path === 'relay' ? frame : (this.#direct?.unpack(frame.data) ?? {})
+        if (report) this.#transmit(path, 'control', { kind: 'linkDatagram', data: report })
+        return data && this.#emit({ kind: 'deliverDatagram', data, via: path })
+      }
       case 'linkPing':
         return this.#transmit(path, 'control', { kind: 'linkPong', token: frame.token })
       case 'linkPong':
@@ -435,7 +443,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     })
   }
 
-  #transmitAll(path: PathName, frames: readonly LinkDataFrame[], nowMs: number): void {
+  #transmitAll(path: PathName, frames: readonly LinkDataFrame[], nowMs?: number): void {
     for (const frame of frames) this.#transmit(path, CHANNEL_OF[frame.lane], frame, nowMs)
   }
 

@@ -1,14 +1,16 @@
 // Monitors a direct path and decides whether to use it. The path must be open and responsive, meaning that the peer
 // answers data with acknowledgements and pings with pongs. While the relay also works, `PathChoice` compares the two.
-// See README.md.
+// It also decides what is sent redundantly, because that too needs a direct path. See README.md.
 
 import { backoffMs } from '../base/backoff.ts'
 import type { PathName } from '../base/traffic.ts'
 import { RELAY_CENTS } from '../webrtc/paths/limits.ts'
 import { PATHS, PathChoice, type PathPrices, silentAfterMs } from '../webrtc/paths/path-choice.ts'
-import type { Frame } from '../wire/frames.ts'
+import type { Frame, LinkDataFrame } from '../wire/frames.ts'
 import { FRAGMENT_BYTES_MAX, type LinkSettings, PATH_SILENCE_MIN_MS, PATH_SILENCE_MS } from './limits.ts'
+import { DatagramReceiver, DatagramSender, type Unpacked } from './redundancy.ts'
 import { smoothed } from './round-trip.ts'
+import type { SendingLane } from './sender.ts'
 
 /** By default, a direct path is pinged if nothing has arrived on it for this long. */
 export const PATH_PING_MS = 2_000
@@ -37,6 +39,9 @@ type State =
 /** Approximate number of pings over which the loss rate is averaged. */
 const LOSS_PINGS = 8
 
+/** Above this round-trip time, each datagram is repeated at least once, because a report of loss would take long to arrive. */
+const FAR_MS = 200
+
 export class PathHealth {
   #state: State = { kind: 'down' }
   #receivedAtMs = 0
@@ -54,6 +59,11 @@ export class PathHealth {
   /** The token of the last ping, until it is answered. */
   #pendingPing: number | undefined
   #loss = 0
+  /** True once a message has taken both paths. */
+  #hasCopied = false
+  #isPingDue = false
+  readonly #sender = new DatagramSender()
+  #receiver = new DatagramReceiver()
   readonly #choice: PathChoice
   readonly #settings: Partial<LinkSettings>
 
@@ -113,6 +123,7 @@ export class PathHealth {
 
   opened(nowMs: number): void {
     this.#choice.opened()
+    this.#receiver = new DatagramReceiver() // The peer may have a new link, which numbers its datagrams from the start.
     this.#state = { kind: 'silent' }
     this.#pingedAtMs = Number.NEGATIVE_INFINITY
     this.#receivedAtMs = nowMs
@@ -163,8 +174,42 @@ export class PathHealth {
     if (frame?.kind === 'linkDatagram') this.#choice.carried(frame.data.length, nowMs)
   }
 
+  /** Returns what to send on the direct path for one datagram. */
+  pack(data: Uint8Array, nowMs: number): Uint8Array[] {
+    const copies = Math.max(this.#sender.requested, Number((this.#roundTripMs ?? 0) > FAR_MS))
+    return this.#sender.pack(data, this.#settings.redundancy === 'off' ? 0 : copies, nowMs)
+  }
+
+  unpack(bytes: Uint8Array): Unpacked {
+    return this.#receiver.unpack(bytes, this.#sender)
+  }
+
+  /**
+   * Returns the frames to send on the other path, after a fragment has been sent. A critical message of the application is copied together
+   * with the unacknowledged fragments before it, because the receiver could not deliver it without them. Nothing is copied if that would
+   * take more than one full fragment.
+   */
+  copiesOf(sending: SendingLane, epoch: number): LinkDataFrame[] {
+    const { inFlight, lane, bytesInFlight } = sending
+    const message = inFlight.at(inFlight.length - 1)?.message
+    if (lane !== 'control' || message?.priority !== 'critical' || !this.up) return []
+    const bytes = bytesInFlight + message.data.length - message.cut
+    if (bytes > FRAGMENT_BYTES_MAX || this.#settings.redundancy === 'off') return []
+    this.#hasCopied = true
+    const copies: LinkDataFrame[] = []
+    for (let i = inFlight.length - 1; i >= 0; i--) {
+      const fragment = inFlight.at(i)
+      if (fragment?.repeated !== false) break
+      copies.push(sending.again(fragment, epoch, fragment.via, fragment.sentAtMs))
+    }
+    return copies.reverse()
+  }
+
   /** Records an acknowledgement. `moreOwed` is true if other data is still unacknowledged. */
   answered(path: PathName, nowMs: number, moreOwed: boolean): void {
+    // If both copies of a message arrive, only one of them may be acknowledged. A ping then keeps the direct path from looking silent.
+    if (path === 'relay' && this.#hasCopied && this.#pendingPing === undefined)
+      this.#isPingDue = this.#owedSinceMs !== undefined
     if (path === 'relay') this.#choice.answeredOnRelay(nowMs, moreOwed)
     else this.#owedSinceMs = moreOwed && this.#choice.path === 'webrtc' ? nowMs : undefined
   }
@@ -214,6 +259,7 @@ export class PathHealth {
     }
     if (this.#state.kind === 'down' || nowMs < this.#nextPingMs()) return []
     this.#pingedAtMs = nowMs
+    this.#isPingDue = false
     if (this.#pendingPing !== undefined) this.#loss += (1 - this.#loss) / LOSS_PINGS
     this.#token = (this.#token + 1) >>> 0
     this.#pendingPing = this.#token
@@ -242,6 +288,7 @@ export class PathHealth {
 
   #nextPingMs(): number {
     const { kind } = this.#state
+    if (this.#isPingDue) return this.#pingedAtMs
     if (kind === 'silent' || kind === 'proving') return this.#pingedAtMs + PATH_SILENCE_MIN_MS
     return Math.max(this.#receivedAtMs, this.#pingedAtMs) + (this.#settings.pingIntervalMs ?? PATH_PING_MS)
   }

@@ -13,12 +13,19 @@ import {
   RESEND_MIN_MS,
 } from './limits.ts'
 
+/**
+ * Returns true if a fragment of this size may be sent now. After it has returned false, its owner must wake the link when the answer
+ * changes. A message that is held back stays in its queue, so its order, timeout and cancellation work as usual.
+ */
+export type Gate = (bytes: number) => boolean
+
 export interface Message {
   /** Identifies the message. The token is passed back to the host when the message is settled. */
   readonly token: number
   readonly data: Uint8Array
   readonly deadlineMs: number
   readonly priority: Priority
+  readonly gate?: Gate | undefined
   /** How many bytes of the message have been put into fragments so far. */
   cut: number
   /** True if the message has timed out. A partly sent message is still sent in full. */
@@ -66,7 +73,7 @@ export interface Acknowledged {
 export class SendingLane {
   readonly lane: Lane
   readonly #waiting: PriorityQueue<Message>
-  readonly #inFlight = new Queue<Fragment>()
+  readonly inFlight = new Queue<Fragment>()
   #via: PathName | undefined
   #bytesInFlight = 0
   #nextSeq = 0
@@ -84,7 +91,7 @@ export class SendingLane {
   }
 
   get base(): number {
-    return this.#inFlight.at(0)?.seq ?? this.#nextSeq
+    return this.inFlight.at(0)?.seq ?? this.#nextSeq
   }
 
   get waitingMessages(): number {
@@ -119,15 +126,16 @@ export class SendingLane {
     const message = this.#waiting.first()
     if (message === undefined) return undefined
     const bytes = message.data.subarray(message.cut, message.cut + FRAGMENT_BYTES_MAX)
-    const cost = this.#bytesInFlight + bytes.length + (this.#inFlight.length + 1) * LINK_OVERHEAD_BYTES
-    if (this.#inFlight.length > 0 && cost > this.#windowBytes) return undefined
+    const cost = this.#bytesInFlight + bytes.length + (this.inFlight.length + 1) * LINK_OVERHEAD_BYTES
+    if (this.inFlight.length > 0 && cost > this.#windowBytes) return undefined
+    if (message.gate?.(bytes.length) === false) return undefined
     const first = message.cut === 0
     message.cut += bytes.length
     const last = message.cut === message.data.length
     if (last) this.#waiting.shift()
     const seq = this.#nextSeq++
     const fragment = { seq, first, last, bytes, message, sentAtMs: nowMs, via, repeated: false }
-    this.#inFlight.push(fragment)
+    this.inFlight.push(fragment)
     this.#bytesInFlight += bytes.length
     this.#resendAtMs ??= nowMs + this.#timeoutMs
     return this.#frame(fragment, epoch)
@@ -140,9 +148,9 @@ export class SendingLane {
     const settled: Settled[] = []
     let roundTrip: Acknowledged['roundTrip']
     let progress = false
-    for (let fragment = this.#inFlight.at(0); fragment !== undefined; fragment = this.#inFlight.at(0)) {
+    for (let fragment = this.inFlight.at(0); fragment !== undefined; fragment = this.inFlight.at(0)) {
       if (fragment.seq >= next) break
-      this.#inFlight.shift()
+      this.inFlight.shift()
       this.#bytesInFlight -= fragment.bytes.length
       progress = true
       if (!fragment.repeated) roundTrip = { ms: nowMs - fragment.sentAtMs, via: fragment.via }
@@ -166,9 +174,9 @@ export class SendingLane {
     recovery.due = false
     const frames: LinkDataFrame[] = []
     for (let i = recovery.sentTo - this.base; frames.length < recovery.fragments; i++) {
-      const fragment = this.#inFlight.at(i)
+      const fragment = this.inFlight.at(i)
       if (fragment === undefined) break
-      frames.push(this.#again(fragment, epoch, via, nowMs))
+      frames.push(this.again(fragment, epoch, via, nowMs))
     }
     recovery.sentTo += frames.length
     return frames
@@ -180,10 +188,10 @@ export class SendingLane {
     this.#via = via
     this.#recovery = undefined
     this.#resendAtMs = undefined
-    if (via === undefined || this.#inFlight.length === 0) return []
+    if (via === undefined || this.inFlight.length === 0) return []
     this.#resendMs = RESEND_MIN_MS
     this.#resendAtMs = nowMs + this.#timeoutMs
-    return [...this.#inFlight].map((fragment) => this.#again(fragment, epoch, via, nowMs))
+    return [...this.inFlight].map((fragment) => this.again(fragment, epoch, via, nowMs))
   }
 
   /**
@@ -193,7 +201,7 @@ export class SendingLane {
   abandon(): Message[] {
     const messages = this.#unsettled()
     this.#waiting.clear()
-    this.#inFlight.clear()
+    this.inFlight.clear()
     this.#bytesInFlight = 0
     this.#resendMs = RESEND_MIN_MS
     this.#resendAtMs = undefined
@@ -220,14 +228,14 @@ export class SendingLane {
 
   /** Treats the message as timed out, because its caller has cancelled it. */
   cancel(token: number): void {
-    for (const { message } of this.#inFlight) if (message.token === token) message.expired = true
+    for (const { message } of this.inFlight) if (message.token === token) message.expired = true
     for (const message of this.#waiting) if (message.token === token) message.expired = true
     this.#dropExpired()
   }
 
   /** Returns when to call `expire`. The time may be early, but is never late. */
   nextDeadlineMs(): number | undefined {
-    return this.#inFlight.length + this.#waiting.length > 0 && Number.isFinite(this.#soonestMs)
+    return this.inFlight.length + this.#waiting.length > 0 && Number.isFinite(this.#soonestMs)
       ? this.#soonestMs
       : undefined
   }
@@ -241,10 +249,10 @@ export class SendingLane {
   }
 
   #progressed(next: number, nowMs: number): void {
-    this.#resendAtMs = this.#inFlight.length > 0 ? nowMs + this.#timeoutMs : undefined
+    this.#resendAtMs = this.inFlight.length > 0 ? nowMs + this.#timeoutMs : undefined
     const recovery = this.#recovery
     if (recovery === undefined || next < recovery.sentTo) return
-    if (next > recovery.sentTo || this.#inFlight.length === 0) {
+    if (next > recovery.sentTo || this.inFlight.length === 0) {
       this.#recovery = undefined // The receiver already had the following fragments.
     } else {
       recovery.fragments *= 2
@@ -259,12 +267,13 @@ export class SendingLane {
   /** Returns the unsettled messages in sending order. One message can be both partly in flight and partly queued. */
   #unsettled(): Message[] {
     const messages = new Set<Message>()
-    for (const { message } of this.#inFlight) messages.add(message)
+    for (const { message } of this.inFlight) messages.add(message)
     for (const message of this.#waiting) messages.add(message)
     return [...messages].filter((message) => !message.expired)
   }
 
-  #again(fragment: Fragment, epoch: number, via: PathName, nowMs: number): LinkDataFrame {
+  /** Returns the frame of a fragment that has been sent before. */
+  again(fragment: Fragment, epoch: number, via: PathName, nowMs: number): LinkDataFrame {
     fragment.repeated = true
     fragment.via = via
     fragment.sentAtMs = nowMs

@@ -11,6 +11,7 @@
 // Timers run on the host's monotonic clock. Only the timestamps in message ids are on the edge's clock, which
 // we learn from each welcome.
 
+import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
 import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
@@ -19,6 +20,7 @@ import { FairRate } from '../fair-rate.ts'
 import { idFrames, type TopicFrame } from '../frames.ts'
 import { costOf, PUBLISH_RATE, PUBLISHER_KEY_LIFETIME_MS } from '../limits.ts'
 import { type PublisherKey, previousIdOf, type TopicMessage, timeOf } from '../message.ts'
+import { Confirmations } from './confirmations.ts'
 import { Continuity } from './continuity.ts'
 import { PublisherKeys, Wants } from './fetching.ts'
 import { AGE_MAX_MS, AHEAD_MAX_MS, CLOCK_ERROR_MS, type GossipSettings } from './limits.ts'
@@ -44,6 +46,9 @@ const SUBMIT_RATE: Rate = { perSecond: 6, burst: 36 }
  */
 const PROBE = { bytesMax: 4_096, afterMs: 5_000 } as const
 
+/** How many ids of invalid messages are remembered. At the highest publishing rate, this covers the default timeout of `send`. */
+const INVALID_IDS_MAX = 4_096
+
 export interface GossipOptions {
   readonly settings: GossipSettings
   readonly random: Random
@@ -67,6 +72,9 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   readonly #wants: Wants
   readonly #outbox: Outbox
   readonly #continuity: Continuity
+  readonly #confirmations: Confirmations
+  /** Messages that were seen but not delivered, and must therefore not be confirmed. */
+  readonly #invalid = new BoundedMap<string, true>(INVALID_IDS_MAX)
   /**
    * Messages that a neighbour delivered first, each with the deadline for the relay to deliver it too. The entries are ordered by
    * deadline.
@@ -95,6 +103,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#wants = new Wants(settings, this.#emit)
     this.#publisherKeys = new PublisherKeys(this.#wants, this.#emit)
     this.#continuity = new Continuity(this.#emit)
+    this.#confirmations = new Confirmations({ settings, neighbours: this.#neighbours, emit: this.#emit })
     this.#outbox = new Outbox({
       settings,
       neighbours: this.#neighbours,
@@ -108,7 +117,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     const gapAtMs = this.#gaps.size === 0 ? NEVER : (this.#gaps.values().next().value as number)
     const probeAtMs = this.#probe?.atMs ?? NEVER
     const partsAtMs = Math.min(this.#wants.wakeAtMs, this.#outbox.wakeAtMs, this.#continuity.wakeAtMs)
-    const atMs = Math.min(this.#heartbeatAtMs, this.#stableAtMs, gapAtMs, probeAtMs, partsAtMs)
+    const ownAtMs = Math.min(this.#heartbeatAtMs, this.#stableAtMs, gapAtMs, probeAtMs)
+    const atMs = Math.min(ownAtMs, partsAtMs, this.#confirmations.wakeAtMs)
     return atMs === NEVER ? undefined : atMs
   }
 
@@ -167,7 +177,10 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
           this.#publisherKeys.add(input.publisherKey)
         this.#store.see(input.message.id, this.edgeTime(nowMs))
         return this.#outbox.publish(input.message, nowMs)
+      case 'collect':
+        return this.#confirmations.collect(input.id, input.needed, nowMs)
       case 'cancel':
+        this.#confirmations.pending.delete(input.id)
         return this.#outbox.cancel(input.id)
     }
   }
@@ -240,6 +253,15 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'have':
         if (this.#charge(neighbour, frame.ids.length * ID_COST, nowMs))
           this.#announced(from, frame.ids, nowMs)
+        return
+      case 'confirm': {
+        if (!this.#charge(neighbour, frame.ids.length * ID_COST, nowMs)) return
+        this.#announced(from, frame.ids, nowMs)
+        const ids = frame.ids.filter((id) => this.#store.has(id) && !this.#invalid.has(id))
+        return ids.length === 0 ? undefined : this.#send(from, { kind: 'confirmed', ids })
+      }
+      case 'confirmed':
+        for (const id of frame.ids) this.#confirmations.confirmed(id, neighbour.peer)
         return
       case 'want':
         return this.#serve(from, neighbour, frame.ids, nowMs)
@@ -354,7 +376,10 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     if (previousId !== undefined && !this.#store.has(previousId))
       this.#continuity.skipped(previousId, timeOf(previousId, edgeMs), nowMs)
     const isFromPublisher = this.#neighbours.get(from)?.peer === publisherKey.peer
-    if (verdict === 'invalid') return this.#emit({ kind: 'drop', reason: 'malformed' })
+    if (verdict === 'invalid') {
+      this.#invalid.set(id, true)
+      return this.#emit({ kind: 'drop', reason: 'malformed' })
+    }
     this.#emit({ kind: 'deliver', publisherKey, message, from, value })
     const isRepair = from !== RELAY && !isUnrelayed && !isFromPublisher
     if (isRepair && this.#outbox.isConnected && timeMs > this.#connectedAtMs)
@@ -415,6 +440,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#wants.wake(nowMs)
     this.#outbox.wake(nowMs)
     this.#continuity.wake(nowMs)
+    this.#confirmations.wake(nowMs)
     if (nowMs >= this.#heartbeatAtMs) this.#announce()
     if (this.#probe !== undefined && nowMs >= this.#probe.atMs) {
       for (const [neighbour, { isRelayPeer, linkedAtMs }] of this.#neighbours)

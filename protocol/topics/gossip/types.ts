@@ -33,6 +33,8 @@ export type GossipInput =
   /** Reports whether we forward messages for others. Peers with limited resources, such as phones, do not. */
   | { readonly kind: 'relayPeer'; readonly isRelayPeer: boolean }
   | { readonly kind: 'publish'; readonly publisherKey: PublisherKey; readonly message: TopicMessage }
+  /** Collects this many confirmations for a message that the relay has accepted. */
+  | { readonly kind: 'collect'; readonly id: string; readonly needed: number }
   /** The application has stopped waiting for this message to be sent. */
   | { readonly kind: 'cancel'; readonly id: string }
   /**
@@ -58,6 +60,8 @@ export type GossipEffect =
   | { readonly kind: 'missed' }
   /** The relay accepted our message. */
   | { readonly kind: 'sent'; readonly id: string }
+  /** Another peer has confirmed our message. `count` peers have done so by now. */
+  | { readonly kind: 'confirmed'; readonly id: string; readonly count: number }
   | Extract<TopicFrame, { kind: 'refused' }>
   | { readonly kind: 'conduct'; readonly neighbour: string; readonly conduct: Conduct }
   | { readonly kind: 'drop'; readonly reason: string }

@@ -3,6 +3,7 @@
 
 import { concat } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import { LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
 import { type LinkEffect, type LinkInput, LinkMachine } from '../../../protocol/core/link/machine.ts'
@@ -82,6 +83,7 @@ export class World {
   readonly up: Record<PathName, boolean> = { relay: false, webrtc: false }
   weather: Record<PathName, Weather> = { relay: FAIR, webrtc: FAIR }
   cents: Record<PathName, number> = { webrtc: 0, relay: RELAY_CENTS }
+  readonly settings: { redundancy?: 'auto' | 'off' } = {}
   /** Called for each frame before it is sent. Return false to drop the frame. */
   passes: (from: Side, frame: LinkFrame, path: PathName) => boolean = () => true
   readonly #random: () => number
@@ -110,7 +112,7 @@ export class World {
         side,
         path === 'relay'
           ? { kind: 'pathUp', path }
-          : { kind: 'pathUp', path, health: new PathHealth(() => this.cents) },
+          : { kind: 'pathUp', path, health: new PathHealth(() => this.cents, this.settings) },
       )
   }
 
@@ -122,11 +124,15 @@ export class World {
     for (const side of [this.a, this.b]) this.give(side, { kind: 'pathDown', path })
   }
 
-  sends(from: Side, text: string, options: { lane?: Lane; ttlMs?: number; bytes?: number } = {}): number {
+  sends(
+    from: Side,
+    text: string,
+    options: { lane?: Lane; ttlMs?: number; bytes?: number; priority?: Priority } = {},
+  ): number {
     const token = ++this.#tokens
-    const { lane = 'control', ttlMs = 300_000, bytes = 0 } = options
+    const { lane = 'control', ttlMs = 300_000, bytes = 0, priority = 'normal' } = options
     const data = new TextEncoder().encode(text.padEnd(bytes, '.'))
-    this.give(from, { kind: 'send', token, lane, data, deadlineMs: this.nowMs + ttlMs })
+    this.give(from, { kind: 'send', token, lane, data, priority, deadlineMs: this.nowMs + ttlMs })
     return token
   }
 

@@ -47,6 +47,20 @@ describe('two pages', () => {
     expect(link?.roundTripMs.direct).toBeGreaterThan(0)
   })
 
+  it('exchange a compressed, critical message', async () => {
+    const [alice, bob] = await openPair(browser, edge.url)
+    await areLinked(alice, bob, 'direct')
+    const text = 'All work and no play. '.repeat(50_000)
+    await alice.page.evaluate(
+      (text) => tab.room.channel('log', { compress: true }).send(text, { priority: 'critical' }),
+      text,
+    )
+    const received = bob.page.evaluate(
+      () => new Promise((resolve) => tab.room.channel('log').on('message', resolve)),
+    )
+    expect(await received).toBe(text)
+  })
+
   it('both use the relay if one of them sets relayOnly, and both report that as the reason', async () => {
     const [alice, bob] = await Promise.all([PageClient.open(browser), PageClient.open(browser)])
     const room = newRoom()

@@ -54,7 +54,14 @@ export async function sendFile(
   checkDuration('sendFile: offerTimeoutMs', options.offerTimeoutMs, TIMER_MAX_MS)
   if (!(file instanceof Blob)) throw new TypeError('sendFile: the file must be a File or a Blob')
   const { to, metadata, signal, onProgress, onResult } = options
-  const endpoints = to === undefined ? owner.audience() : [endpointOf(owner, to)]
+  const endpoints = to === undefined ? owner.audience?.() : [endpointOf(owner, to)]
+  if (endpoints === undefined) {
+    if (owner.audience === undefined) throw new TypeError('sendFile: `to` is missing; name a peer')
+    const problem = `the room '${owner.room}' is reconnecting, so we do not know who is in it`
+    throw new WaypostError('edge-unreachable', problem, {
+      hint: "Send it again when `room.state` is 'connected'.",
+    })
+  }
   owner.checkRight(endpoints[0])
   const { name = 'file', type, size } = file as File
   const offer = { name, type, size, metadata, call: ++calls, hash: await hashOf(file, signal) }

@@ -1,0 +1,89 @@
+// The `compress` option of channels. This module is loaded when the first such message is sent or received.
+//
+// Each message is compressed on its own, before encryption, so it can take any path, and its length reveals nothing about other messages.
+// Compression is asynchronous, so all messages of a compressing channel pass through one queue, which keeps them in order. The receiver
+// decompresses a message as part of validating it, and therefore before acknowledging it.
+
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
+import { MIB } from '../../../protocol/core/base/units.ts'
+import { LINK_MESSAGE_BYTES_MAX } from '../../../protocol/core/link/limits.ts'
+import type { Via } from '../api.ts'
+import { nowMs } from '../base/clock.ts'
+import { compress, decompress } from '../base/deflate.ts'
+import { within } from '../base/within.ts'
+import type { ChannelOwner, ReceivedMessage } from './messages.ts'
+
+/** Smaller messages are sent as they are, because they rarely shrink. */
+const COMPRESS_FROM_BYTES = 256
+/**
+ * Maximum size of one sender's messages that wait to be decompressed. Further ones are rejected. A link's flow control stays below this
+ * limit, so it affects only a flood of unreliable messages.
+ */
+const BACKLOG_BYTES_MAX = 32 * MIB
+/** Added to the size of each waiting message, to account for the memory of its bookkeeping. */
+const BACKLOG_OVERHEAD_BYTES = 256
+
+/** The work that is queued for a sending channel or for a remote endpoint. */
+const queues = new WeakMap<object, { last: Promise<unknown>; bytes: number }>()
+
+function queueOf(key: object) {
+  const queue = queues.get(key) ?? { last: Promise.resolve(), bytes: 0 }
+  queues.set(key, queue)
+  return queue
+}
+
+/** Like `owner.send`, but compresses the message first. The time that this takes counts towards the timeout. */
+export async function sendCompressed(
+  owner: ChannelOwner,
+  channel: object,
+  ...[bytes, options, ...rest]: Parameters<ChannelOwner['send']>
+): Promise<Via> {
+  const { timeoutMs, signal, reliable } = options
+  const startMs = nowMs()
+  const queue = queueOf(reliable === false ? {} : channel) // Unreliable messages have no order to keep.
+  const limits = { timeoutMs, signal, closed: new AbortController().signal }
+  return within('send', limits, async (ended) => {
+    const turn = queue.last.then(async () => {
+      const packed = ended.aborted ? bytes : await pack(bytes)
+      ended.throwIfAborted()
+      const remainingMs = Math.max(1, Math.ceil((timeoutMs ?? DEFAULT_TIMEOUT_MS) + startMs - nowMs()))
+      // The promise is wrapped, so that the next message does not wait for this one to be delivered.
+      return { sending: owner.send(packed, { ...options, timeoutMs: remainingMs }, ...rest) }
+    })
+    queue.last = turn.catch(() => {}) // The caller gets the error.
+    return turn
+  }).then(({ sending }) => sending)
+}
+
+async function pack(bytes: Uint8Array): Promise<Uint8Array> {
+  if (bytes.length < COMPRESS_FROM_BYTES) return bytes
+  const [room, channel, id, message, number] = decodeCbor(bytes)
+  const body = await compress(encodeCbor([message], 'message'))
+  return body ? encodeCbor([room, channel, id, body, number, true], 'message') : bytes
+}
+
+/** Decompresses and validates a message. A sender's messages are decompressed one at a time, which bounds the memory that it can claim. */
+export async function validateCompressed<Result>(
+  message: ReceivedMessage,
+  validate: (value: unknown) => Result,
+) {
+  const [, , body] = message.values
+  const queue = queueOf(message.endpoint)
+  if (!(body instanceof Uint8Array) || queue.bytes > BACKLOG_BYTES_MAX) return { issues: true }
+  const cost = body.length + BACKLOG_OVERHEAD_BYTES
+  queue.bytes += cost
+  const inflating = queue.last.then(async () => {
+    const plain = await decompress(body, LINK_MESSAGE_BYTES_MAX).finally(() => {
+      queue.bytes -= cost
+    })
+    // While the message waits for a listener, it counts against the buffer limits with its full size.
+    Object.assign(message, { size: Math.max(message.size, plain.length) })
+    return decodeCbor(plain)
+  })
+  queue.last = inflating.then(Boolean, Boolean) // The queue must not retain the message.
+  return inflating.then(
+    ([value]) => validate(value),
+    (issues) => ({ issues }),
+  )
+}

@@ -1,0 +1,43 @@
+// Implements the `confirmations` option of `send`. The publisher asks its neighbours whether they have a message, until enough different
+// peers have said so. It has to ask, because announcements skip the neighbour that supplied a message, and light peers make none. The
+// question also announces the message, so a neighbour that lacks it fetches it from the publisher.
+
+import { NEVER } from '../../core/base/units.ts'
+import { idFrames } from '../frames.ts'
+import type { OutboxPorts } from './outbox.ts'
+
+type Ports = Pick<OutboxPorts, 'settings' | 'neighbours' | 'emit'>
+
+export class Confirmations {
+  wakeAtMs = NEVER
+  /** For each message id, the number of confirmations that it needs, and the peers that have confirmed it. */
+  readonly pending = new Map<string, { readonly needed: number; readonly peers: Set<string> }>()
+  readonly #ports: Ports
+
+  constructor(ports: Ports) {
+    this.#ports = ports
+  }
+
+  collect(id: string, needed: number, nowMs: number): void {
+    this.pending.set(id, { needed, peers: new Set() })
+    this.wakeAtMs = Math.min(this.wakeAtMs, nowMs)
+  }
+
+  /** Records that a peer has the message. Several tabs of one peer count once. */
+  confirmed(id: string, peer: string): void {
+    const entry = this.pending.get(id)
+    if (entry === undefined || entry.peers.has(peer)) return
+    const count = entry.peers.add(peer).size
+    if (count === entry.needed) this.pending.delete(id)
+    this.#ports.emit({ kind: 'confirmed', id, count })
+  }
+
+  wake(nowMs: number): void {
+    if (nowMs < this.wakeAtMs) return
+    this.wakeAtMs = this.pending.size === 0 ? NEVER : nowMs + this.#ports.settings.wantMs
+    for (const [to, { peer }] of this.#ports.neighbours) {
+      const ids = [...this.pending].flatMap(([id, { peers }]) => (peers.has(peer) ? [] : [id]))
+      for (const frame of idFrames('confirm', ids)) this.#ports.emit({ kind: 'send', to, frames: [frame] })
+    }
+  }
+}
