@@ -60,6 +60,8 @@ export class OpenDag {
   readonly #inboxes = new Map<string, { bytes: number; queue: Promise<unknown> }>()
   /** The members to whom a large answer is on its way. They get no other until it has arrived. */
   readonly #downloading = new Set<string>()
+  /** The batches that we have stored. A hostile member could otherwise make us write one again with each small proposal. */
+  readonly #stored = new WeakSet<Batch>()
   #signing: Promise<unknown> = Promise.resolve()
   #saving: Promise<unknown> = Promise.resolve()
   #previous: string | undefined
@@ -91,6 +93,7 @@ export class OpenDag {
       random: Math.random,
       validate: this.#validate,
       apply: (vertex, data) => attempt(() => apply?.(vertexOf(vertex), data) !== false),
+      isOpening: () => resource.state === 'connecting',
       mayPropose: () => agreement.isVoting() && resource.error?.code !== 'too-few-peers',
     })
     this.runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
@@ -219,8 +222,10 @@ export class OpenDag {
           })
       case 'approve': {
         const { number, digest, vertices } = effect.batch
-        const saved = this.#save(`${number - 1}/1/${digest}`, { kind: 'vertices', vertices })
-        void saved.then(() => this.#resource.closed.aborted || this.#agreement.approve(effect.id))
+        if (!this.#stored.has(effect.batch))
+          void this.#save(`${number - 1}/1/${digest}`, { kind: 'vertices', vertices })
+        this.#stored.add(effect.batch)
+        void this.#saving.then(() => this.#resource.closed.aborted || this.#agreement.approve(effect.id))
       }
     }
   }

@@ -12,10 +12,10 @@ import * as t from '../core/base/codec.ts'
 import type { Machine, Random } from '../core/base/machine-interface.ts'
 import { pickOne } from '../core/base/random.ts'
 import { FULL, take } from '../core/base/token-bucket.ts'
-import { NEVER } from '../core/base/units.ts'
+import { MIB, NEVER } from '../core/base/units.ts'
 import { type Apply, type Batch, bytesOf, FIRST_CHECKPOINT, outcomeOf } from './batch.ts'
 import * as wire from './crypto/wire.ts'
-import { HISTORY_BYTES_MAX, LIFETIME_CHECKPOINTS } from './limits.ts'
+import { HISTORY_BYTES_MAX, hostileMax, LIFETIME_CHECKPOINTS } from './limits.ts'
 import { type Find, Pool } from './pool.ts'
 
 /** How often the machine checks its deadlines while it has ready vertices. */
@@ -27,9 +27,10 @@ const SYNC_MIN_MS = 500
 const SYNC_MAX_MS = 8_000
 /** How many requests of one member we answer. The burst lets it replay our whole history. */
 const SYNC_RATE = { perSecond: 2, burst: LIFETIME_CHECKPOINTS }
-/** A proposal that omits a vertex which has been ready for this many checkpoints is approved only after `OMISSION_DELAY_MS`. */
+/** Answers also count by their size, so that tiny requests cannot use up our bandwidth or our budget at the edge. */
+const SYNC_BYTES_PER_MS = MIB / 1_000
+/** If a vertex has been ready for this many checkpoints, the others may lack it or a hostile proposer may be omitting it. */
 const OVERDUE_CHECKPOINTS = 4
-const OMISSION_DELAY_MS = 3 * TURN_MS
 
 export type Peer = { readonly id: string; readonly connectionId: string }
 
@@ -46,6 +47,8 @@ export interface Context {
   /** True if this tab votes, and the agreement has a quorum. */
   mayPropose(): boolean
   isOpen(proposal: string): boolean
+  /** True until the application has its handle. Until then, it misses nothing if we skip to a checkpoint. */
+  isOpening(): boolean
 }
 
 export type Input =
@@ -88,7 +91,10 @@ export class DagMachine implements Machine<Input, Effect> {
   /** We compute one proposal of each member for each decision. That bounds the work and memory that a hostile proposer can cost us. */
   readonly #proposers = new Set<string>()
   readonly #syncBuckets = new Map<string, number>()
+  /** The members who have sent us a later checkpoint in place of the next batch. */
+  readonly #skippers = new Set<string>()
   #hasProposed = false
+  #votingBeganAtMs = NEVER
   #turnsBeginAtMs = NEVER
   #syncAtMs = NEVER
   #syncWaitMs = SYNC_MIN_MS
@@ -109,6 +115,7 @@ export class DagMachine implements Machine<Input, Effect> {
     while (this.#replay((id) => pool.pending.get(id) ?? received.get(id)));
     for (const vertex of received.values()) if (!this.#admit(vertex)) received.delete(vertex.id)
     for (const vertex of pool.promote()) this.#effects.push({ kind: 'ready', vertex })
+    for (const id of this.#questions.keys()) if (!this.#context.isOpen(id)) this.#questions.delete(id)
     if (!this.isBehind) {
       this.#propose(nowMs)
       this.#vote((id) => pool.pending.get(id) ?? received.get(id), nowMs)
@@ -134,7 +141,7 @@ export class DagMachine implements Machine<Input, Effect> {
       case 'sync':
         return this.#answer(input.from, input, nowMs)
       case 'checkpoint':
-        return this.#skipTo(input.checkpoint)
+        return this.#skipTo(input.checkpoint, input.from)
       case 'asked':
       case 'decided': {
         const { id, proposer, value } = input.proposal
@@ -179,18 +186,31 @@ export class DagMachine implements Machine<Input, Effect> {
 
   #propose(nowMs: number): void {
     if (this.pool.ready.size === 0 || this.#hasProposed) return
-    const { self, batchMs, peers, mayPropose } = this.#context
-    if (this.#turnsBeginAtMs === NEVER) this.#turnsBeginAtMs = nowMs + batchMs
-    const present = [...new Set([self, ...peers().map(({ id }) => id)])].sort()
-    const turn = (present.indexOf(self) + this.checkpoint.number) % present.length
-    if (nowMs < this.#turnsBeginAtMs + turn * TURN_MS || !mayPropose()) return
+    const { self, batchMs, peers, random, mayPropose } = this.#context
+    if (this.#turnsBeginAtMs === NEVER) {
+      // The vertices are listed in the order in which they became ready.
+      const [readySince = 0] = this.pool.ready.values()
+      const isOverdue = readySince + OVERDUE_CHECKPOINTS <= this.checkpoint.number
+      this.#turnsBeginAtMs = nowMs + (isOverdue ? 0 : batchMs)
+      const anyone = pickOne(peers(), random)
+      if (isOverdue && anyone) this.#request(anyone, 'gossip')
+    }
+    if (nowMs < this.#turnsBeginAtMs + this.#waitOf(self) || !mayPropose()) return
     this.#hasProposed = true
     this.#effects.push({ kind: 'propose', summary: this.#keep(this.pool.nextBatch()).batch.summary })
   }
 
+  /** Returns how long a member must wait for its turn. One that is not in the room comes last. */
+  #waitOf(member: string): number {
+    const present = [...new Set([this.#context.self, ...this.#context.peers().map(({ id }) => id)])].sort()
+    const at = present.indexOf(member)
+    return TURN_MS * (at < 0 ? present.length : (at + this.checkpoint.number) % present.length)
+  }
+
   #vote(find: Find, nowMs: number): void {
+    this.#votingBeganAtMs = Math.min(this.#votingBeganAtMs, nowMs)
     for (const [id, claim] of this.#questions) {
-      const isCurrent = claim.number === this.checkpoint.number + 1 && this.#context.isOpen(id)
+      const isCurrent = claim.number === this.checkpoint.number + 1
       if (!isCurrent || (this.#proposers.has(claim.proposer) && !this.#candidates.has(claim.digest))) {
         this.#questions.delete(id)
         continue
@@ -198,17 +218,11 @@ export class DagMachine implements Machine<Input, Effect> {
       const batch = this.#compute(claim, find)?.batch
       if (batch !== undefined) this.#proposers.add(claim.proposer)
       if (batch?.digest !== claim.digest) continue
-      // Without this delay, a quick hostile proposer could keep omitting a vertex until it expires. A refusal would risk a deadlock.
-      if (nowMs < this.#turnsBeginAtMs + OMISSION_DELAY_MS && this.#omitsOverdue(batch)) continue
+      // If we approved proposals out of turn, a quick hostile proposer could win every decision, and omit a vertex until it expires.
+      if (nowMs < this.#votingBeganAtMs + this.#waitOf(claim.proposer)) continue
       this.#questions.delete(id)
       this.#effects.push({ kind: 'approve', id, batch })
     }
-  }
-
-  #omitsOverdue({ vertices }: Batch): boolean {
-    const included = new Set(vertices.map(({ id }) => id))
-    const overdue = this.checkpoint.number - OVERDUE_CHECKPOINTS
-    return [...this.pool.ready].some(([id, number]) => number <= overdue && !included.has(id))
   }
 
   /** Applies the next decision, and returns true if that was possible. */
@@ -228,9 +242,12 @@ export class DagMachine implements Machine<Input, Effect> {
     return true
   }
 
-  #skipTo(checkpoint: wire.Checkpoint): void {
+  /** Skipping loses `final` events and the outcomes of our own vertices, so we wait until an honest member must be among the senders. */
+  #skipTo(checkpoint: wire.Checkpoint, from: Peer): void {
     const decided = this.#decided.get(checkpoint.number)
     if (!decided || decided.checkpoint !== wire.digestOf(t.encode(wire.CHECKPOINT, checkpoint))) return
+    const { members, isOpening } = this.#context
+    if (this.#skippers.add(from.id).size <= hostileMax(members().length) && !isOpening()) return
     this.history.length = 0
     this.#advance(checkpoint)
     this.#effects.push({ kind: 'checkpoint', checkpoint })
@@ -240,6 +257,7 @@ export class DagMachine implements Machine<Input, Effect> {
     this.checkpoint = checkpoint
     for (const number of this.#decided.keys()) if (number <= checkpoint.number) this.#decided.delete(number)
     this.#candidates.clear()
+    this.#skippers.clear()
     this.#beginTurns()
   }
 
@@ -248,20 +266,21 @@ export class DagMachine implements Machine<Input, Effect> {
     this.pool.prune(this.checkpoint, this.#context.members())
     this.#proposers.clear()
     this.#hasProposed = false
-    this.#turnsBeginAtMs = this.#syncAtMs = NEVER
+    this.#turnsBeginAtMs = this.#votingBeganAtMs = this.#syncAtMs = NEVER
     this.#syncWaitMs = SYNC_MIN_MS
   }
 
-  /** Asks proposers for their batches. If we are behind or our vertices are not getting final, it also asks a random member. */
+  /** Asks proposers for their batches. If we are behind or our vertices are not getting final, it also asks a random member, and later all if we are still behind. */
   #sync(): void {
     const peers = this.#context.peers()
     const anyone = pickOne(peers, this.#context.random)
     const lacking = [...this.#questions.values()].filter(({ digest }) => !this.#candidates.has(digest))
+    const isLate = this.#syncWaitMs > TURN_MS
     for (const peer of peers) {
       const question = this.isBehind ? undefined : lacking.find(({ proposer }) => proposer === peer.id)
       if (question !== undefined) this.#request(peer, 'fetch', question)
-      else if (peer === anyone && this.isBehind) this.#request(peer, 'behind')
-      else if (peer === anyone && this.#syncWaitMs > TURN_MS) this.#request(peer, 'gossip')
+      else if (this.isBehind && (peer === anyone || isLate)) this.#request(peer, 'behind')
+      else if (peer === anyone && isLate) this.#request(peer, 'gossip')
     }
     this.#syncWaitMs = Math.min(2 * this.#syncWaitMs, SYNC_MAX_MS)
     this.#syncAtMs = NEVER
@@ -279,18 +298,20 @@ export class DagMachine implements Machine<Input, Effect> {
   #answer(peer: Peer, { reason, digest, have }: Sync, nowMs: number): void {
     const taken = take(this.#syncBuckets.get(peer.id) ?? FULL, SYNC_RATE, 1, nowMs)
     if (!taken.ok) return void this.#effects.push({ kind: 'dropped', reason: 'rate-limited' })
-    this.#syncBuckets.set(peer.id, taken.paidUntilMs)
     const batch = this.#candidates.get(digest)?.batch ?? this.history.find((each) => each.digest === digest)
-    if (!batch && reason === 'behind')
-      return this.#send(peer, { kind: 'checkpoint', checkpoint: this.checkpoint })
+    const isPruned = !batch && reason === 'behind'
     const held = new Set(have)
     const vertices = (batch?.vertices ?? this.pool.nextBatch()).filter(({ id }) => !held.has(id))
-    if (vertices.length > 0) this.#send(peer, { kind: 'vertices', vertices })
+    const bytes = isPruned ? this.checkpoint.data.length : bytesOf(vertices)
+    this.#syncBuckets.set(peer.id, taken.paidUntilMs + bytes / SYNC_BYTES_PER_MS)
+    if (isPruned) this.#send(peer, { kind: 'checkpoint', checkpoint: this.checkpoint })
+    else if (vertices.length > 0) this.#send(peer, { kind: 'vertices', vertices })
     // A device that does not vote cannot propose, so this is how its lost vertices reach the others.
     if (reason === 'gossip' && have.some((id) => !this.pool.pending.has(id))) this.#request(peer, 'fetch')
   }
 
   #send(to: Peer, message: wire.Message): void {
-    this.#effects.push({ kind: 'send', to, message })
+    // The peer may have been removed while its request was waiting for verification.
+    if (this.#context.members().includes(to.id)) this.#effects.push({ kind: 'send', to, message })
   }
 }

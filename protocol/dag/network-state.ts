@@ -18,13 +18,15 @@ export interface NetworkNode {
   readonly capabilities: readonly string[]
   /** Maps each node to which this node has a link to the round-trip time when the link was reported, in milliseconds. */
   readonly links: Record<string, number>
+  /** The nodes that have reported this one as vanished. It is removed once they are over a third of all nodes. */
+  readonly missedBy: Set<string>
 }
 
 type Report = { readonly author: string; readonly value: TopologyChange }
 
 const isTextList = (list: unknown) => Array.isArray(list) && list.every((each) => typeof each === 'string')
 
-/** Only a node itself may report that it has joined or has left gracefully. Any member may report that a node has vanished. */
+/** Only a node itself may report that it has joined or has left gracefully. Any member may report that a node has vanished, which others must confirm. */
 export function isValidChange({ author, value }: Report): boolean {
   if (!isPeerId(value?.peer) || encodeCbor([value], 'change').length > CHANGE_BYTES_MAX) return false
   const isOwn = value.peer === author
@@ -35,17 +37,23 @@ export function isValidChange({ author, value }: Report): boolean {
   return !isOwn && Number.isFinite(value.roundTripMs) && value.roundTripMs >= 0
 }
 
-/** Returns false if the change does not fit the state, for example because another member has reported the same departure first. */
+/** Returns false if the change does not fit the state, or if it reports a departure that too few nodes have confirmed so far. */
 export function applyChange({ author, value }: Report, nodes: Map<string, NetworkNode>): boolean {
   const { peer } = value
-  const links = nodes.get(author)?.links
-  if (value.type === 'node-joined') nodes.set(peer, { capabilities: value.capabilities, links: links ?? {} })
+  const [links, missedBy] = [nodes.get(author)?.links, nodes.get(peer)?.missedBy]
+  if (value.type === 'node-joined')
+    nodes.set(peer, { capabilities: value.capabilities, links: links ?? {}, missedBy: new Set() })
+  else if (!links || !missedBy) return false
   else if (value.type === 'node-left') {
+    delete links[peer]
+    if (!value.isGraceful && 3 * missedBy.add(author).size <= nodes.size) return false
     for (const node of nodes.values()) delete node.links[peer]
-    return nodes.delete(peer)
-  } else if (!links || !nodes.has(peer) || peer in links === (value.type === 'link-established')) return false
-  else if (value.type === 'link-established') links[peer] = value.roundTripMs
-  else delete links[peer]
+    nodes.delete(peer)
+  } else if (peer in links === (value.type === 'link-established')) return false
+  else if (value.type === 'link-established') {
+    links[peer] = value.roundTripMs
+    missedBy.delete(author)
+  } else delete links[peer]
   return true
 }
 
@@ -59,9 +67,9 @@ export function changesFor(
   observe: (peer: string) => number | 'unreachable' | 'absent' | undefined,
 ): TopologyChange[] {
   const links = nodes.get(self)?.links ?? {}
-  return [...nodes.keys()].flatMap((peer): TopologyChange[] => {
+  return [...nodes].flatMap(([peer, { missedBy }]): TopologyChange[] => {
     const seen = peer === self ? undefined : observe(peer)
-    if (seen === 'absent') return [{ type: 'node-left', peer, isGraceful: false }]
+    if (seen === 'absent') return missedBy.has(self) ? [] : [{ type: 'node-left', peer, isGraceful: false }]
     if (peer in links) return seen === 'unreachable' ? [{ type: 'link-failed', peer }] : []
     return typeof seen === 'number' ? [{ type: 'link-established', peer, roundTripMs: Math.round(seen) }] : []
   })

@@ -3,9 +3,10 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { agreementAccessOf } from '../../client/agreement/access.ts'
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
+import { Member } from '../../client/agreement/member.ts'
 import { hostOf } from '../../client/core/index.ts'
 import type { Dag, DagOptions } from '../../client/dag/api.ts'
 import { openDag, openNetworkState, verifyVertex } from '../../client/dag/index.ts'
@@ -186,6 +187,29 @@ it('ignores the forged and invalid vertices of a member, and its proposals of ju
   await dags[1].append('3A')
   for (const dag of dags) await expect.poll(() => [...dag.data.keys()].sort()).toEqual(['2A', '3A'])
   expect(isDecided).toBe(false)
+})
+
+it('stores a batch once, however often a member proposes it', slow, async () => {
+  const { clients, agreements } = await agree(4)
+  // Only two members open the DAG, so nothing is decided. The first in the order of ids has the first turn.
+  const first = clients.findIndex(({ id }) => clients.every((other) => id <= other.id))
+  const [evil, voter] = [first, (first + 1) % 4].map((at) => agreements[at]) as Four<Agreement>
+  const { storage, signal } = hostOf(clients[(first + 1) % 4] as Waypost, 'dag')
+  const commit = vi.spyOn(storage, 'commit')
+  const dag = await openDag(voter, 'seats', { batchMs: 3_600_000 })
+  const access = agreementAccessOf(evil, 'test')
+  const own = await openDag(evil, 'seats')
+  const summary = Promise.withResolvers<unknown>()
+  access.claim('waypost/dag/seats', signal, { asked: ({ value }) => summary.resolve(value), decided() {} })
+  own.append('1A').catch(() => {})
+  const value = await summary.promise
+  await expect.poll(() => dag.pending).toBe(1)
+  const answered = vi.spyOn(Member.prototype, 'dispatch')
+  const approvals = () => answered.mock.calls.filter(([input]) => input.kind === 'approved').length
+  onTestFinished(() => answered.mockRestore())
+  for (let count = 0; count < 5; count++) access.propose('waypost/dag/seats', value, signal).catch(() => {})
+  await expect.poll(approvals).toBeGreaterThanOrEqual(5)
+  expect(commit).toHaveBeenCalledTimes(1)
 })
 
 it('closes the DAG of a member whose `apply` computes other data', slow, async () => {

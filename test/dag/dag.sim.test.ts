@@ -1,11 +1,21 @@
 // Attacks the DAG machine in simulation. world.ts says what is real and what is idealised.
 
 import { expect, it } from 'vitest'
-import { bytesOf, FIRST_CHECKPOINT } from '../../protocol/dag/batch.ts'
-import type { Vertex } from '../../protocol/dag/crypto/wire.ts'
+import { decodeCbor } from '../../protocol/core/base/cbor.ts'
+import { decode } from '../../protocol/core/base/codec.ts'
+import { fromHex } from '../../protocol/core/base/encoding.ts'
+import { MIB } from '../../protocol/core/base/units.ts'
+import { bytesOf, dataOf, FIRST_CHECKPOINT, outcomeOf } from '../../protocol/dag/batch.ts'
+import { ORDER, type Vertex } from '../../protocol/dag/crypto/wire.ts'
 import { LIFETIME_CHECKPOINTS, pendingBytesMax } from '../../protocol/dag/limits.ts'
 import type { Peer } from '../../protocol/dag/machine.ts'
-import { contentOf, type Device, World } from './world.ts'
+import {
+  applyChange,
+  changesFor,
+  type NetworkNode,
+  type TopologyChange,
+} from '../../protocol/dag/network-state.ts'
+import { apply, contentOf, type Device, World } from './world.ts'
 
 /** Three honest members and a hostile one. */
 function four(seed: number | string = 1) {
@@ -172,25 +182,109 @@ it('bounds vertices whose parents never arrive, and requests that are repeated',
   expect(ada.drops.filter((reason) => reason === 'rate-limited').length).toBe(100 - LIFETIME_CHECKPOINTS)
 })
 
-it('finalises a vertex that a quicker hostile proposer keeps omitting', () => {
+it.each([
+  { victim: 'a voter', batchMs: 250, hasPrivateParent: false },
+  { victim: 'a voter', batchMs: 60_000, hasPrivateParent: false },
+  { victim: 'a voter', batchMs: 250, hasPrivateParent: true },
+  { victim: 'a second device', batchMs: 250, hasPrivateParent: true },
+])('finalises a vertex that a quicker hostile proposer keeps omitting: %j', (scenario) => {
   const { world, ada, evil } = four()
-  const censored = world.append(ada)
-  for (let step = 0, last = -1; step < 2_000 && !ada.final.includes(censored.id); step++) {
+  const author = scenario.victim === 'a voter' ? ada : world.addDevice(ada.id)
+  world.batchMs = scenario.batchMs
+  for (const device of world.devices) world.restart(device)
+  // The other members cannot propose a vertex whose parent only its author holds, and do not notice that it is omitted.
+  if (scenario.hasPrivateParent)
+    world.dispatch(author, { kind: 'vertices', from: evil, vertices: [world.vertex(evil.id, 'note')] })
+  const censored = world.append(author)
+  for (let step = 0, last = -1; step < 5_000 && !ada.final.includes(censored.id); step++) {
     if (last < ada.machine.checkpoint.number) {
       last = ada.machine.checkpoint.number
       const own = world.vertex(evil.id, 'note')
       for (const device of world.devices)
-        world.dispatch(device, {
-          kind: 'vertices',
-          from: evil,
-          vertices: [own],
-        })
+        world.dispatch(device, { kind: 'vertices', from: evil, vertices: [own] })
       world.propose(evil.id, world.summaryOf([own]))
     }
     world.run(10)
   }
-  expect(ada.final.indexOf(censored.id)).toBeGreaterThan(1)
-  expect(world.decisions.length).toBeLessThan(8)
+  expect(ada.final).toContain(censored.id)
+  expect(world.decisions.length).toBeLessThan(12)
+})
+
+it('does not skip to the checkpoint of a hostile member while honest ones have the batch', () => {
+  const { world, ada, bob, cat, evil, give } = four()
+  const [own, withheld] = [world.append(ada), world.vertex(evil.id, 'note')]
+  for (const device of [bob, cat]) give(device, withheld)
+  world.run(100)
+  const { batch, checkpoint } = outcomeOf(FIRST_CHECKPOINT, [own, withheld], apply)
+  world.propose(evil.id, batch.summary)
+  for (let step = 0; step < 200; step++) {
+    world.dispatch(ada, { kind: 'checkpoint', from: evil, checkpoint })
+    world.run(100)
+  }
+  expect([ada.skips, ada.final]).toEqual([[], [own.id, withheld.id]])
+})
+
+/** Returns the vertices with which the device answers a request for its pending ones. */
+const answerOf = (device: Device, from: Peer, nowMs: number) =>
+  device.machine
+    .receive({ kind: 'sync', reason: 'fetch', digest: '', have: [], from }, nowMs)
+    .flatMap((effect) =>
+      effect.kind === 'send' && effect.message.kind === 'vertices' ? effect.message.vertices : [],
+    )
+
+it('does not answer a request that was still queued when its sender was removed', () => {
+  const { world, ada, evil } = four()
+  world.members = ['member0', 'member1', 'member2']
+  world.dispatch(ada, { kind: 'membersChanged' })
+  world.append(ada, 'secret')
+  expect(answerOf(ada, evil, 0)).toEqual([])
+})
+
+it('limits the bytes that a member can make another one upload', () => {
+  const { world, ada, evil } = four()
+  const vertex = { ...world.vertex(ada.id, 'note'), bytes: new Uint8Array(4 * MIB) }
+  world.dispatch(ada, { kind: 'append', vertex })
+  const answers = Array.from({ length: 120 }, (_, at) => answerOf(ada, evil, 500 * at))
+  expect(bytesOf(answers.flat()) / MIB).toBeLessThanOrEqual(16 + 60 + 4)
+})
+
+it.each([
+  ['nested too deeply', Array.from({ length: 200 }).reduce((inner) => [inner], 1)],
+  ['too large', new Uint8Array(5e6)],
+])('declines only the vertices of the author who makes the data %s', (_, poison) => {
+  const { world, ada, bob, evil } = four()
+  const vertices = [ada, evil, bob].map(({ id }) => world.vertex(id, 'note'))
+  const { batch, checkpoint } = outcomeOf(FIRST_CHECKPOINT, vertices, ({ author }, data) =>
+    Boolean(data.set(author, author === evil.id ? poison : 1)),
+  )
+  expect(decode(ORDER, batch.order).map(({ isAccepted }) => isAccepted)).toEqual([true, false, true])
+  expect([...dataOf(checkpoint).keys()]).toEqual([ada.id, bob.id])
+})
+
+it('computes the same checkpoint whether or not the engine preserves the payload of a NaN', () => {
+  const vertex = four().world.vertex('evil0', 'note')
+  const [hostile] = decodeCbor(fromHex('fb7ff8000000001234'))
+  const [first, second] = [hostile, Number.NaN].map(
+    (value) => outcomeOf(FIRST_CHECKPOINT, [vertex], (_, data) => Boolean(data.set('key', value))).checkpoint,
+  )
+  expect(first).toEqual(second)
+})
+
+it('removes a node from the network state only when over a third of the nodes miss it', () => {
+  const nodes = new Map<string, NetworkNode>()
+  const report = (author: string, value: TopologyChange) => applyChange({ author, value }, nodes)
+  for (const peer of ['ada', 'bob', 'cat', 'evil'])
+    report(peer, { type: 'node-joined', peer, capabilities: [] })
+  const left = { type: 'node-left', peer: 'ada', isGraceful: false } as const
+  expect([report('evil', left), report('evil', left), report('unlisted', left)]).toEqual([
+    false,
+    false,
+    false,
+  ])
+  expect(changesFor('evil', nodes, (peer) => (peer === 'ada' ? 'absent' : undefined))).toEqual([])
+  // A node that links to the missing one again takes its report back.
+  report('evil', { type: 'link-established', peer: 'ada', roundTripMs: 1 })
+  expect([report('bob', left), report('cat', left), nodes.has('ada')]).toEqual([false, true, false])
 })
 
 it('replays batches for a member that was briefly away, and sends a checkpoint once they are pruned', () => {

@@ -57,6 +57,7 @@ interface Proposal {
 export class World {
   nowMs = 0
   loss = 0
+  batchMs = 250
   readonly random: Random
   readonly devices: Device[] = []
   readonly hostile: Peer[]
@@ -91,7 +92,7 @@ export class World {
     device.isOnline = true
     device.machine = new DagMachine({
       self: device.id,
-      batchMs: 250,
+      batchMs: this.batchMs,
       random: () => this.random.unit(),
       apply: (vertex, data) => device.apply(vertex, data),
       validate,
@@ -101,6 +102,7 @@ export class World {
           ({ id }) => this.members.includes(id),
         ),
       mayPropose: () => device.votes,
+      isOpening: () => false,
       isOpen: (id) => this.#open.has(id),
     })
     for (const stored of device.disk) this.dispatch(device, { kind: 'restore', stored })

@@ -146,7 +146,8 @@ class Encoder {
       return value < 0 ? this.#writeHead(NEGATIVE, -1 - value) : this.#writeHead(INTEGER, value)
     const at = this.#reserve(9)
     this.#view.setUint8(at, FLOAT64)
-    this.#view.setFloat64(at + 1, value)
+    // Only some engines preserve the payload of a NaN, and peers must get the same bytes for a value that they hash.
+    this.#view.setFloat64(at + 1, Number.isNaN(value) ? Number.NaN : value)
   }
 
   #writeBytes(bytes: Uint8Array): void {
