@@ -208,10 +208,9 @@ class Encoder {
       this.#parents.pop()
       throw this.#refusal(value, `is an instance of ${value.constructor.name}`)
     }
-    const { buffer, byteOffset, byteLength } = value as Uint8Array
-    this.#writeBytes(
-      value instanceof ArrayBuffer ? new Uint8Array(value) : new Uint8Array(buffer, byteOffset, byteLength),
-    )
+    // An ArrayBuffer has neither a `buffer` nor an offset.
+    const { buffer = value as ArrayBuffer, byteOffset, byteLength } = value as Uint8Array
+    this.#writeBytes(new Uint8Array(buffer, byteOffset, byteLength))
   }
 
   #refusal(value: unknown, problem: string): TypeError {
