@@ -2,11 +2,11 @@
 // /health responds, and stops all child processes when it exits.
 
 import { type ChildProcess, spawn } from 'node:child_process'
-import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { ensureDevVars } from '../cli/dev-vars.ts'
 import { root } from './paths.ts'
+import { isFree } from './ports.ts'
 
 const PORT_DEFAULT = 8787
 const PORTS_TRIED_MAX = 20
@@ -47,20 +47,6 @@ function requestedPort(): number | undefined {
   if (!Number.isInteger(port) || port < 1 || port > 65_535) fail(`"${text}" is not a port`)
   return port
 }
-
-function isFreeOn(port: number, host: string): Promise<boolean> {
-  return new Promise((resolve) => {
-    const probe = createServer()
-    probe.once('error', (error: NodeJS.ErrnoException) => {
-      // On a machine without IPv6, nothing can be listening on ::1.
-      resolve(error.code === 'EADDRNOTAVAIL' || error.code === 'EAFNOSUPPORT')
-    })
-    probe.listen({ port, host, exclusive: true }, () => probe.close(() => resolve(true)))
-  })
-}
-
-// Check both loopback addresses, because a browser may resolve "localhost" to either and must not reach another program.
-const isFree = async (port: number) => (await isFreeOn(port, '127.0.0.1')) && (await isFreeOn(port, '::1'))
 
 async function choosePort(): Promise<number> {
   const requested = requestedPort()

@@ -1,0 +1,87 @@
+// `npm run demo` starts an edge and 24 real peers, opens the dashboard, and narrates a tour in which each step checks its own result.
+// The network keeps running afterwards, until Ctrl-C. The steps are in demo/tour.ts, and the peers in demo/network.ts.
+
+import { spawn } from 'node:child_process'
+import { inspect, parseArgs } from 'node:util'
+import { buildEdge } from './build-edge.ts'
+import { Narrator } from './demo/narrator.ts'
+import { Network } from './demo/network.ts'
+import { TOUR } from './demo/tour.ts'
+import { isFree } from './ports.ts'
+
+const USAGE = 'usage: npm run demo -- [--port <number>] [--no-open] [--no-pauses]'
+
+/** The ports that are tried by default. They leave 8787 to `npm start`. */
+const PORTS = Array.from({ length: 20 }, (_, offset) => 8790 + offset)
+const PARENT_CHECK_MS = 250
+
+function fail(problem: string): never {
+  console.error(problem)
+  process.exit(1)
+}
+
+function readOptions() {
+  const flag = { type: 'boolean', default: true } as const
+  try {
+    return parseArgs({ options: { port: { type: 'string' }, open: flag, pauses: flag }, allowNegative: true })
+      .values
+  } catch (error) {
+    return fail(`${(error as Error).message}\n${USAGE}`)
+  }
+}
+
+async function choosePort(requested: string | undefined): Promise<number> {
+  if (requested === undefined) {
+    for (const port of PORTS) if (await isFree(port)) return port
+    return fail(`no free port from ${PORTS[0]} to ${PORTS.at(-1)}`)
+  }
+  const port = Number(requested)
+  if (!Number.isInteger(port) || port < 1 || port > 65_535) fail(`"${requested}" is not a port\n${USAGE}`)
+  return (await isFree(port)) ? port : fail(`port ${port} is taken`)
+}
+
+function openInBrowser(url: string): void {
+  const openers: Partial<Record<NodeJS.Platform, string>> = { darwin: 'open', win32: 'explorer' }
+  // The browser gets its own process group, so that Ctrl-C does not close it.
+  spawn(openers[process.platform] ?? 'xdg-open', [url], { stdio: 'ignore', detached: true })
+    .on('error', () => console.log('No browser could be started here, so open the dashboard yourself.'))
+    .unref()
+}
+
+const options = readOptions()
+const network = new Network(await choosePort(options.port))
+const narrator = new Narrator(TOUR.length, options.pauses)
+
+let isStopping = false
+async function stop(code: number): Promise<void> {
+  if (isStopping) return
+  isStopping = true
+  narrator.close()
+  console.log('\nStopping the peers and the edge …')
+  await network.close()
+  process.exit(code)
+}
+for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => stop(0))
+
+// The shell in which npm runs us does not forward SIGTERM, so we also stop when it disappears.
+const parent = process.ppid
+setInterval(() => process.ppid === parent || stop(0), PARENT_CHECK_MS)
+
+try {
+  console.log('Building and starting the edge …')
+  await buildEdge()
+  await network.startEdge()
+  const dashboard = `${network.url}/#network`
+  console.log(`\n  dashboard    ${dashboard}\n  admin token  ${network.adminToken}\n`)
+  console.log('The edge runs in workerd. All peers run in this process, each with its own keys and sockets.')
+  if (options.open) openInBrowser(dashboard)
+  for (const step of TOUR) await narrator.tell(step, () => step.run(network, narrator))
+  console.log(`\nAll ${TOUR.length} steps passed in ${narrator.seconds} s.`)
+  console.log('docs/original-designs.md shows where to find each system of the original designs.')
+  console.log(`The peers keep running at ${dashboard}. Stop with Ctrl-C.`)
+  network.keepTalking()
+} catch (error) {
+  // Stopping closes the peers, which makes the current step fail.
+  if (!isStopping) console.error(`\nThe demo failed: ${inspect(error)}`)
+  await stop(1)
+}

@@ -1,0 +1,83 @@
+// Prints the tour, and waits for the outcomes that its steps check. A check polls until it holds, so a slow machine only makes the tour
+// longer. The deadline is far above the usual time, and exists to report a step that will never finish.
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import { styleText } from 'node:util'
+
+export const DEADLINE_MS = 180_000
+const POLL_MS = 100
+/** Without a terminal, progress is printed on separate lines, and so only this often. */
+const LOG_EVERY_MS = 5_000
+/** The time to read a step's introduction, and again to look at its result in the dashboard. */
+const PAUSE_MS = 4_000
+const BAR_WIDTH = 24
+
+export class Narrator {
+  readonly #steps: number
+  readonly #pauseMs: number
+  readonly #closed = new AbortController()
+  readonly #startMs = performance.now()
+  #step = 0
+
+  constructor(steps: number, hasPauses: boolean) {
+    this.#steps = steps
+    this.#pauseMs = hasPauses ? PAUSE_MS : 0
+  }
+
+  get seconds(): number {
+    return Math.round((performance.now() - this.#startMs) / 1_000)
+  }
+
+  /** Introduces a step, and runs it. */
+  async tell({ title, story }: { title: string; story: string }, run: () => Promise<void>): Promise<void> {
+    this.#print(styleText('bold', `\n[${++this.#step}/${this.#steps}] ${title}`))
+    this.#print(story.replace(/\s*(.{1,90})(?:\s|$)/g, '  $1\n'))
+    await this.#wait(this.#pauseMs)
+    await run()
+    await this.#wait(this.#pauseMs)
+  }
+
+  /** Prints a statement if it is true, and fails the tour otherwise. */
+  check(isTrue: boolean, statement: string): void {
+    if (!isTrue) throw new Error(`this check did not hold: ${statement}`)
+    this.#print(`  ${styleText('green', '✓')} ${statement} ${styleText('dim', `(${this.seconds} s)`)}`)
+  }
+
+  /** Shows a progress bar until `count()` reaches `total`, and then prints the statement. */
+  async until(statement: string, total: number, count: () => number | Promise<number>): Promise<void> {
+    const startMs = performance.now()
+    let loggedMs = startMs
+    for (let done = await count(); done < total; done = await count()) {
+      const nowMs = performance.now()
+      if (nowMs - startMs > DEADLINE_MS)
+        throw new Error(`only ${done} of ${total} after ${DEADLINE_MS / 1_000} s: ${statement}`)
+      const bar = '█'.repeat(Math.floor((BAR_WIDTH * done) / total)).padEnd(BAR_WIDTH, '░')
+      if (process.stdout.isTTY) this.#print(`  ${bar} ${done}/${total}`, '')
+      else if (nowMs - loggedMs > LOG_EVERY_MS) {
+        this.#print(`  ${bar} ${done}/${total}`)
+        loggedMs = nowMs
+      }
+      await this.#wait(POLL_MS)
+    }
+    this.check(true, statement)
+  }
+
+  /** Waits until the condition holds for every item at the same time. */
+  untilAll<Item>(statement: string, items: readonly Item[], holds: (item: Item) => boolean): Promise<void> {
+    return this.until(statement, items.length, () => items.filter(holds).length)
+  }
+
+  /** Ends the tour early. Whatever it is waiting for fails, and nothing more is printed. */
+  close(): void {
+    this.#closed.abort()
+  }
+
+  #wait(ms: number): Promise<void> {
+    return sleep(ms, undefined, { signal: this.#closed.signal })
+  }
+
+  #print(text: string, end = '\n'): void {
+    const erase = process.stdout.isTTY ? '\r\u001b[K' : ''
+    if (!this.#closed.signal.aborted) process.stdout.write(`${erase}${text}${end}`)
+  }
+}

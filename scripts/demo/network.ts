@@ -1,0 +1,154 @@
+// The network of the demo: a local edge, and Node peers in three tiers that all subscribe to one topic. The peers use only the package's
+// entry points, which are imported from source here (client/node.ts is `waypost/node`, for example). Everything is stored in a temporary
+// folder, so each run starts from nothing.
+
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { newSecret } from '../../cli/dev-vars.ts'
+import { type LocalEdge, startLocalEdge } from '../../cli/local-edge.ts'
+import { type ConnectionSettings, configure } from '../../client/connections/index.ts'
+import type { Waypost } from '../../client/index.ts'
+import { connect, type NodeOptions, nodeStatus } from '../../client/node.ts'
+import { openTopic, type Topic } from '../../client/topics/index.ts'
+import { root } from '../paths.ts'
+import { DEADLINE_MS } from './narrator.ts'
+
+/** Options for calls whose default timeout of 30 s may be too short on a busy machine. */
+export const PATIENT = { timeoutMs: DEADLINE_MS }
+
+/** Desktops and phones stand in for browsers, so they open no TCP port, and keep few links. */
+export const TIERS = {
+  server: { count: 4, settings: {} },
+  desktop: { count: 8, settings: { serverLinksMin: 4, serverLinksMax: 12 } },
+  phone: { count: 12, settings: { mode: 'light', serverLinksMin: 3, serverLinksMax: 4 } },
+} as const satisfies Record<string, { count: number; settings: Partial<ConnectionSettings> }>
+export type Tier = keyof typeof TIERS
+
+const TALK_EVERY_MS = 2_000
+/** How long the peers get to say goodbye when the demo stops. */
+const CLOSE_MS_MAX = 5_000
+
+export interface DemoPeer {
+  readonly name: string
+  readonly tier: Tier
+  readonly waypost: Waypost
+  readonly news: Topic<string>
+  /** How each message of the topic arrived. It is only filled during the tour. */
+  readonly received: Map<string, 'relay' | 'direct'>
+}
+
+export class Network {
+  readonly url: string
+  readonly adminToken = newSecret()
+  /** The peers that are online. */
+  readonly peers: DemoPeer[] = []
+  readonly #port: number
+  readonly #passSecret = newSecret()
+  readonly #folder = mkdtempSync(join(tmpdir(), 'waypost-demo-'))
+  readonly #clients: Waypost[] = []
+  #edge: LocalEdge | undefined
+  #talking: NodeJS.Timeout | undefined
+
+  constructor(port: number) {
+    this.#port = port
+    this.url = `http://localhost:${port}`
+  }
+
+  /** Starts the edge in the same way as `npx waypost dev`. After a restart, it has the same secrets and stored data. */
+  async startEdge(): Promise<void> {
+    const stateFolder = join(this.#folder, 'edge')
+    mkdirSync(stateFolder, { recursive: true })
+    const vars = {
+      PASS_SECRET: this.#passSecret,
+      ADMIN_TOKEN: this.adminToken,
+      FEATURES: '*',
+      AGREEMENT_ROOMS: 'servers',
+      // The dashboard shows the network without a token, and is a few seconds behind it instead of a few minutes.
+      NETWORK_VIEW: 'open',
+      REPORT_EVERY_MS: 5_000,
+      // Peers on one machine need no STUN server, so the demo works without the internet.
+      ICE_SERVERS: '[]',
+    }
+    this.#edge = await startLocalEdge({ project: root, port: this.#port, stateFolder, vars })
+  }
+
+  /** Ends the edge's process with SIGKILL, so that it cannot warn anyone. */
+  async killEdge(): Promise<void> {
+    await this.#edge?.stop()
+  }
+
+  /** Sends a request to the edge's HTTP API as its administrator. With a body, it is a POST. */
+  async request<Answer>(path: string, body?: object): Promise<Answer> {
+    const response = await fetch(`${this.url}${path}`, {
+      headers: { Authorization: `Bearer ${this.adminToken}`, 'Content-Type': 'application/json' },
+      ...(body && { method: 'POST', body: JSON.stringify(body) }),
+    })
+    if (!response.ok) throw new Error(`${path} answered ${response.status}: ${await response.text()}`)
+    return (await response.json()) as Answer
+  }
+
+  /** Connects a client that is closed when the demo stops. */
+  async connect(options: NodeOptions = {}): Promise<Waypost> {
+    const directory = join(this.#folder, 'identities')
+    const waypost = await connect(this.url, { directory, joinTimeoutMs: DEADLINE_MS, ...options })
+    this.#clients.push(waypost)
+    return waypost
+  }
+
+  /** Brings a peer online. A peer whose name was used before gets its identity back. */
+  async start(tier: Tier, name: string): Promise<DemoPeer> {
+    // WebRTC is an optional dependency in Node. Where it is missing, all tiers use TCP.
+    const tcp = tier === 'server' || nodeStatus(this.first('server').waypost).webrtc !== 'on'
+    const waypost = await this.connect({ identity: name, tcp })
+    await configure(waypost, TIERS[tier].settings)
+    const news = await openTopic<string>(waypost, 'news', PATIENT)
+    const peer: DemoPeer = { name, tier, waypost, news, received: new Map() }
+    news.on('message', (text, { via }) => void (this.#talking ?? peer.received.set(text, via)))
+    this.peers.push(peer)
+    return peer
+  }
+
+  async stop(peer: DemoPeer): Promise<void> {
+    this.peers.splice(this.peers.indexOf(peer), 1)
+    await peer.waypost.close()
+  }
+
+  all(tier: Tier): DemoPeer[] {
+    return this.peers.filter((peer) => peer.tier === tier)
+  }
+
+  first(tier: Tier): DemoPeer {
+    return this.all(tier)[0] as DemoPeer
+  }
+
+  /** Lets the peers take turns at publishing, so that the dashboard has traffic to show after the tour. */
+  keepTalking(): void {
+    let turn = 0
+    this.#talking = setInterval(() => {
+      const { name, news } = this.peers[turn++ % this.peers.length] as DemoPeer
+      news.send(`${name} is still here.`).catch((error: Error) => {
+        if (this.#talking !== undefined) console.log(`${name} could not publish: ${error.message}`)
+      })
+    }, TALK_EVERY_MS)
+  }
+
+  async close(): Promise<void> {
+    clearInterval(this.#talking)
+    this.#talking = undefined
+    await Promise.race([Promise.allSettled(this.#clients.map((each) => each.close())), sleep(CLOSE_MS_MAX)])
+    await this.killEdge()
+    rmSync(this.#folder, { recursive: true, force: true, maxRetries: 3 })
+  }
+}
+
+/** The parts of a client's diagnostic report that the tour shows. */
+interface Report {
+  readonly mail?: { readonly state: string }
+  readonly connections?: { readonly overlays: readonly { readonly neighbours: number }[] }
+}
+
+export const reportOf = ({ waypost }: DemoPeer) => waypost.status().report as Report
+export const neighboursOf = (peer: DemoPeer) => reportOf(peer).connections?.overlays[0]?.neighbours ?? 0
+export const directLinksOf = ({ waypost }: DemoPeer) => nodeStatus(waypost).connections

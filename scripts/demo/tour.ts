@@ -1,0 +1,282 @@
+// The steps of the demo, in order. Each one uses the public API as an application would, and checks its own result.
+
+import { randomBytes } from 'node:crypto'
+import { openAgreement } from '../../client/agreement/index.ts'
+import { openCompute } from '../../client/compute/index.ts'
+import { type NetworkState, openNetworkState, verifyVertex } from '../../client/dag/index.ts'
+import { openDht } from '../../client/dht/index.ts'
+import type { WaypostError } from '../../client/index.ts'
+import type { Narrator } from './narrator.ts'
+import {
+  type DemoPeer,
+  directLinksOf,
+  type Network,
+  neighboursOf,
+  PATIENT,
+  reportOf,
+  TIERS,
+  type Tier,
+} from './network.ts'
+
+interface Step {
+  readonly title: string
+  readonly story: string
+  run(network: Network, narrator: Narrator): Promise<void>
+}
+
+const sum = (numbers: readonly number[]) => numbers.reduce((total, each) => total + each, 0)
+const isInMesh = (peer: DemoPeer) => neighboursOf(peer) >= 2 && directLinksOf(peer).length >= 2
+
+/** Waits until the edge, and with it the dashboard, knows about every peer and about their links. */
+async function untilReported(network: Network, narrator: Narrator): Promise<void> {
+  const { length } = network.peers
+  await narrator.until(`GET /network/health reports the mesh of ${length} peers`, length, async () => {
+    type Health = { meshes: { members: number }; links: { direct: number } }
+    const { meshes, links } = await network.request<Health>('/network/health')
+    return Math.min(meshes.members, links.direct)
+  })
+}
+
+const mesh: Step = {
+  title: 'The mesh forms',
+  story:
+    'Peers of three tiers subscribe to one topic. The 4 servers accept TCP and WebRTC. The 8 desktops use only WebRTC, as ' +
+    'browsers do. The 12 phones are light peers, which keep few links and forward nothing. They meet at the edge, and ' +
+    'secure each link with ML-KEM and ML-DSA. Watch the graph grow in the dashboard.',
+  async run(network, narrator) {
+    for (const [tier, { count }] of Object.entries(TIERS))
+      await narrator.until(`${count} ${tier}s are online`, count, async () => {
+        const number = network.all(tier as Tier).length + 1
+        await network.start(tier as Tier, `${tier}-${number}`)
+        return number
+      })
+    await narrator.untilAll('every peer has direct links to at least two neighbours', network.peers, isInMesh)
+    const ends = network.peers.flatMap(directLinksOf)
+    const [tcp, all] = [ends.filter(({ transport }) => transport === 'tcp'), ends].map(({ length }) =>
+      Math.ceil(length / 2),
+    ) as [number, number]
+    narrator.check(all > 0, `there are ${all} direct links so far: ${tcp} by TCP and ${all - tcp} by WebRTC`)
+    await untilReported(network, narrator)
+  },
+}
+
+const gossip: Step = {
+  title: 'A message spreads',
+  story:
+    'A phone publishes a signed message. A relay object at the edge delivers it to the subscribers, and neighbours in ' +
+    'the mesh gossip about it to fill any gaps.',
+  async run(network, narrator) {
+    const sender = network.first('phone')
+    const others = network.peers.filter((peer) => peer !== sender)
+    const text = 'The doors open at eight.'
+    await sender.news.send(text, PATIENT)
+    await narrator.untilAll(`all ${others.length} other peers received "${text}"`, others, (peer) =>
+      peer.received.has(text),
+    )
+  },
+}
+
+const content: Step = {
+  title: 'Content is found in the DHT',
+  story:
+    'A server stores 600 kB under its BLAKE3 hash, and announces that it has models. A desktop that knows nothing about ' +
+    'that server searches for the capability, resolves a signed name, and downloads the blocks from their provider.',
+  async run(network, narrator) {
+    const [owner, reader] = [network.first('server'), network.first('desktop')]
+    const [ownerDht, dht] = await Promise.all([openDht(owner.waypost), openDht(reader.waypost)])
+    const bytes = randomBytes(600_000)
+    await owner.waypost.join('library')
+    await ownerDht.publish('latest', await ownerDht.put(bytes, { hash: 'blake3', ...PATIENT }), PATIENT)
+    await ownerDht.announce({ capabilities: ['models'], rooms: ['library'] }, PATIENT)
+
+    const [found] = await dht.peers({ capability: 'models', ...PATIENT })
+    narrator.check(found?.peer === owner.waypost.id, `the search for "models" found ${owner.name}`)
+    const cid = String((await dht.resolve(owner.waypost.id, 'latest', PATIENT)).value)
+    const copy = await dht.get(cid, PATIENT)
+    narrator.check(bytes.equals(copy), `${reader.name} downloaded and verified ${cid.slice(0, 20)}…`)
+  },
+}
+
+const mail: Step = {
+  title: 'Mail reaches a peer that was offline',
+  story:
+    'A phone shuts down, and a desktop writes to it anyway. The message is encrypted to a post-quantum prekey, and ' +
+    'waits in a mailbox at the edge until the phone starts again.',
+  async run(network, narrator) {
+    const [sender, phone] = [network.first('desktop'), network.first('phone')]
+    const hasMailbox = (peer: DemoPeer) => reportOf(peer).mail?.state === 'open'
+    await narrator.untilAll('both peers have a mailbox', [sender, phone], hasMailbox)
+    await network.stop(phone)
+
+    const text = 'Call me when you are back.'
+    const outgoing = sender.waypost.channel('mail')
+    const read = new Set<string>()
+    outgoing.on('receipt', ({ id, state }) => void (state === 'read' && read.add(id)))
+    const { id, via } = await outgoing.send(text, { to: phone.waypost.id, ...PATIENT })
+    narrator.check(via === 'mailbox', `${phone.name} is offline, so the message went to its mailbox`)
+
+    const inbox: unknown[] = []
+    const { waypost } = await network.start('phone', phone.name)
+    waypost.channel('mail').on('message', (message) => void inbox.push(message))
+    await narrator.until(`${phone.name} is back, and received "${text}"`, 1, () => +inbox.includes(text))
+    await narrator.until(`${sender.name} got the receipt "read"`, 1, () => +read.has(id))
+  },
+}
+
+const dag: Step = {
+  title: 'The DAG finalises topology changes',
+  story:
+    'The servers record their topology as signed vertices of a DAG: node joined, link established, node left. They ' +
+    'exchange vertices without waiting, and one vote on the tips makes a whole batch final.',
+  async run(network, narrator) {
+    const servers = network.all('server')
+    const members = servers.map(({ waypost }) => waypost.id)
+    const agreements = await Promise.all(
+      servers.map(async ({ waypost }) =>
+        openAgreement(await waypost.join('servers'), { members, ...PATIENT }),
+      ),
+    )
+    const states = await Promise.all(agreements.map((each) => openNetworkState(each, PATIENT)))
+    const linksIn = ({ data }: NetworkState) =>
+      sum([...data.values()].map(({ links }) => Object.keys(links).length))
+    await narrator.untilAll(
+      'all 4 servers hold the final state: 4 nodes, each with links to the other 3',
+      states,
+      (state) => state.data.size === 4 && linksIn(state) === 12,
+    )
+
+    const [leaver, witness] = states as [NetworkState, NetworkState]
+    const others = states.slice(1)
+    await leaver.leave(PATIENT)
+    await narrator.untilAll(
+      `${servers[0]?.name} left the DAG, and the other 3 removed it and its links`,
+      others,
+      (state) => state.data.size === 3 && linksIn(state) === 6,
+    )
+    const orderOf = (state: NetworkState) => state.history().map(({ id }) => id)
+    await narrator.untilAll(
+      'they put all vertices in the same order',
+      others,
+      (state) => orderOf(state).join() === orderOf(witness).join(),
+    )
+    const { proof = new Uint8Array() } =
+      witness.history().findLast(({ value, isAccepted }) => isAccepted && value.type === 'node-left') ?? {}
+    const { isAccepted } = await verifyVertex(proof, agreements[0]?.id ?? '', 'waypost/network')
+    narrator.check(isAccepted, `the proof of the departure (${proof.length} bytes) verifies offline`)
+  },
+}
+
+/** The weights of the linear function that the peers learn. */
+const TRUE_WEIGHTS = [3, -1, 4, 1, -5, 9, -2, 6]
+const TRAINING_ROUNDS_MIN = 10
+
+/** Runs stochastic gradient descent on samples in which only the two features from `first` on are not zero. */
+function train(start: Float32Array, first: number): Float32Array {
+  let weights = start
+  const predict = (model: ArrayLike<number>, sample: number[]) =>
+    sum(sample.map((x, at) => x * (model[at] ?? 0)))
+  for (let step = 0; step < 50; step++) {
+    const sample = TRUE_WEIGHTS.map((_, at) => (at === first || at === first + 1 ? Math.random() * 2 - 1 : 0))
+    const error = predict(weights, sample) - predict(TRUE_WEIGHTS, sample)
+    weights = weights.map((weight, at) => weight - 0.5 * error * (sample[at] ?? 0))
+  }
+  return weights
+}
+
+const lossOf = (weights: Float32Array) =>
+  sum(TRUE_WEIGHTS.map((each, at) => (each - (weights[at] ?? 0)) ** 2))
+
+const training: Step = {
+  title: 'A model trains',
+  story:
+    'Four servers and four desktops fit a linear model with eight weights. Each has data about only two of them, so ' +
+    'none can learn the model alone. After each round of training, they average their weights with an all-reduce.',
+  async run(network, narrator) {
+    const trainers = [...network.all('server'), ...network.all('desktop').slice(0, 4)]
+    const computes = await Promise.all(
+      trainers.map(async ({ waypost }) => openCompute(await waypost.join('training'), PATIENT)),
+    )
+    await narrator.untilAll('the 8 trainers found each other', computes, ({ peers }) => peers.length === 7)
+    let models: Float32Array[] = trainers.map(() => new Float32Array(TRUE_WEIGHTS.length))
+    const worstLoss = () => Math.max(...models.map(lossOf))
+    const firstLoss = worstLoss()
+    let rounds = 0
+    await narrator.until('the loss fell by more than 99% on every trainer', TRAINING_ROUNDS_MIN, async () => {
+      const trained = models.map((model, at) => train(model, (2 * at) % TRUE_WEIGHTS.length))
+      models = await Promise.all(
+        computes.map((compute, at) => compute.average(trained[at] ?? [], { compress: false, ...PATIENT })),
+      )
+      return Math.min(++rounds, worstLoss() < firstLoss / 100 ? rounds : TRAINING_ROUNDS_MIN - 1)
+    })
+    const losses = `from ${firstLoss} to ${worstLoss().toFixed(2)}`
+    narrator.check(worstLoss() < firstLoss, `in ${rounds} rounds, it went ${losses}`)
+  },
+}
+
+const ban: Step = {
+  title: 'An abuser is banned',
+  story:
+    'A stranger joins a chat room and sends spam. A server that moderates the room counts the messages, and reports the ' +
+    'sender to POST /network/blacklist. The ban appears on the Admin page of the dashboard.',
+  async run(network, narrator) {
+    const lobby = await network.first('server').waypost.join('lobby')
+    const senders: string[] = []
+    lobby.channel('chat').on('message', (_, { from }) => void senders.push(from.id))
+    const abuser = await network.connect()
+    const room = await abuser.join('lobby')
+    await Promise.all(Array.from({ length: 50 }, () => room.channel('chat').send('Buy now!', PATIENT)))
+    await narrator.until('the moderator received 50 messages from one stranger', 50, () => senders.length)
+
+    const listing = { network: 'default', id: senders[0], reason: 'admin', note: 'Sent spam in the lobby.' }
+    await network.request('/network/blacklist', listing)
+    await narrator.until('the edge removed the abuser from the room', 2, () =>
+      sum([+(room.state === 'closed'), +(lobby.peers.length === 0)]),
+    )
+    const refusal = await abuser.join('lobby').then(
+      () => undefined,
+      (error: WaypostError) => error,
+    )
+    narrator.check(refusal?.code === 'not-allowed', `it cannot join again: "${refusal?.message}"`)
+    await abuser.close()
+  },
+}
+
+const outage: Step = {
+  title: 'The edge dies, and the peers carry on',
+  story:
+    'The process of the edge is killed, so the dashboard loses its connection too. A phone publishes again, and this ' +
+    'time only the mesh can deliver the message. Then the edge restarts, and the peers reconnect by themselves.',
+  async run(network, narrator) {
+    const { peers } = network
+    await narrator.untilAll('every peer has direct links to at least two neighbours', peers, isInMesh)
+    await network.killEdge()
+    await narrator.untilAll(
+      'every peer noticed the outage',
+      peers,
+      ({ news }) => news.state === 'reconnecting',
+    )
+
+    const sender = network.first('phone')
+    const others = peers.filter((peer) => peer !== sender)
+    const text = 'We are still here.'
+    // The call settles only when the edge is back, so it is awaited further down.
+    const sent = Promise.allSettled([sender.news.send(text, PATIENT)])
+    await narrator.untilAll(
+      `all ${others.length} other peers received "${text}" from a neighbour`,
+      others,
+      ({ received }) => received.get(text) === 'direct',
+    )
+
+    await network.startEdge()
+    await narrator.untilAll(
+      'the edge is back, and every peer reconnected',
+      peers,
+      ({ news }) => news.state === 'connected',
+    )
+    const [outcome] = await sent
+    if (outcome.status === 'rejected') throw outcome.reason
+    await untilReported(network, narrator)
+  },
+}
+
+export const TOUR: readonly Step[] = [mesh, gossip, content, mail, dag, training, ban, outage]
