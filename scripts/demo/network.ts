@@ -26,6 +26,9 @@ export const TIERS = {
 } as const satisfies Record<string, { count: number; settings: Partial<ConnectionSettings> }>
 export type Tier = keyof typeof TIERS
 
+/** All peers share one thread here, which adds to the round trips that they measure. The default diameter is 50 ms. */
+const CLUSTERS = { clusters: 'on', clusterDiameterMs: 10_000 } as const
+
 const TALK_EVERY_MS = 2_000
 /** How long the peers get to say goodbye when the demo stops. */
 const CLOSE_MS_MAX = 5_000
@@ -102,7 +105,7 @@ export class Network {
     // WebRTC is an optional dependency in Node. Where it is missing, all tiers use TCP.
     const tcp = tier === 'server' || nodeStatus(this.first('server').waypost).webrtc !== 'on'
     const waypost = await this.connect({ identity: name, tcp })
-    await configure(waypost, TIERS[tier].settings)
+    await configure(waypost, { ...CLUSTERS, ...TIERS[tier].settings })
     const news = await openTopic<string>(waypost, 'news', PATIENT)
     const peer: DemoPeer = { name, tier, waypost, news, received: new Map() }
     news.on('message', (text, { via }) => void (this.#talking ?? peer.received.set(text, via)))
@@ -146,9 +149,15 @@ export class Network {
 /** The parts of a client's diagnostic report that the tour shows. */
 interface Report {
   readonly mail?: { readonly state: string }
-  readonly connections?: { readonly overlays: readonly { readonly neighbours: number }[] }
+  readonly connections?: {
+    readonly overlays: readonly {
+      readonly neighbours: number
+      readonly cluster?: { readonly hubs: string[] }
+    }[]
+  }
 }
 
 export const reportOf = ({ waypost }: DemoPeer) => waypost.status().report as Report
 export const neighboursOf = (peer: DemoPeer) => reportOf(peer).connections?.overlays[0]?.neighbours ?? 0
+export const hubsOf = (peer: DemoPeer) => reportOf(peer).connections?.overlays[0]?.cluster?.hubs ?? []
 export const directLinksOf = ({ waypost }: DemoPeer) => nodeStatus(waypost).connections

@@ -10,6 +10,7 @@ import type { Narrator } from './narrator.ts'
 import {
   type DemoPeer,
   directLinksOf,
+  hubsOf,
   type Network,
   neighboursOf,
   PATIENT,
@@ -241,6 +242,28 @@ const ban: Step = {
   },
 }
 
+const clusters: Step = {
+  title: 'The peers choose their hubs',
+  story:
+    'Meanwhile, the peers have measured their round trips and grouped themselves by latency. On one machine, that gives ' +
+    'one cluster. Its oldest members that forward messages become its hubs, and more are promoted when those are busy.',
+  async run(network, narrator) {
+    const { peers } = network
+    const hubs = () => hubsOf(network.first('server'))
+    await narrator.untilAll(
+      'every peer is in the cluster, and all agree on its hubs',
+      peers,
+      (peer) => hubs().length > 0 && hubsOf(peer).join() === hubs().join(),
+    )
+    const chosen = peers.filter(({ waypost }) => hubs().includes(waypost.id))
+    const names = chosen.map(({ name }) => name).join(' and ')
+    narrator.check(
+      chosen.every(({ tier }) => tier !== 'phone'),
+      `the hubs are ${names}`,
+    )
+  },
+}
+
 const outage: Step = {
   title: 'The edge dies, and the peers carry on',
   story:
@@ -279,4 +302,4 @@ const outage: Step = {
   },
 }
 
-export const TOUR: readonly Step[] = [mesh, gossip, content, mail, dag, training, ban, outage]
+export const TOUR: readonly Step[] = [mesh, gossip, content, mail, dag, training, ban, clusters, outage]
