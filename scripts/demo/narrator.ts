@@ -1,5 +1,5 @@
 // Prints the tour, and waits for the outcomes that its steps check. A check polls until it holds, so a slow machine only makes the tour
-// longer. The deadline is far above the usual time, and exists to report a step that will never finish.
+// longer. The deadline counts from the last progress, and exists to report a step that will never finish.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { styleText } from 'node:util'
@@ -45,12 +45,13 @@ export class Narrator {
 
   /** Shows a progress bar until `count()` reaches `total`, and then prints the statement. */
   async until(statement: string, total: number, count: () => number | Promise<number>): Promise<void> {
-    const startMs = performance.now()
-    let loggedMs = startMs
+    let loggedMs = performance.now()
+    let best = { done: 0, atMs: loggedMs }
     for (let done = await count(); done < total; done = await count()) {
       const nowMs = performance.now()
-      if (nowMs - startMs > DEADLINE_MS)
-        throw new Error(`only ${done} of ${total} after ${DEADLINE_MS / 1_000} s: ${statement}`)
+      if (done > best.done) best = { done, atMs: nowMs }
+      if (nowMs - best.atMs > DEADLINE_MS)
+        throw new Error(`no progress for ${DEADLINE_MS / 1_000} s, at ${done} of ${total}: ${statement}`)
       const bar = '█'.repeat(Math.floor((BAR_WIDTH * done) / total)).padEnd(BAR_WIDTH, '░')
       if (process.stdout.isTTY) this.#print(`  ${bar} ${done}/${total}`, '')
       else if (nowMs - loggedMs > LOG_EVERY_MS) {

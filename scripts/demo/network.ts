@@ -29,6 +29,9 @@ export type Tier = keyof typeof TIERS
 /** All peers share one thread here, which adds to the round trips that they measure. The default diameter is 50 ms. */
 const CLUSTERS = { clusters: 'on', clusterDiameterMs: 10_000 } as const
 
+/** The peers that exchange mail. They have persistent identities, so they keep their ids when they restart. */
+export const CORRESPONDENTS = ['desktop-1', 'phone-1']
+
 const TALK_EVERY_MS = 2_000
 /** How long the peers get to say goodbye when the demo stops. */
 const CLOSE_MS_MAX = 5_000
@@ -100,11 +103,11 @@ export class Network {
     return waypost
   }
 
-  /** Brings a peer online. A peer whose name was used before gets its identity back. */
+  /** Brings a peer online. */
   async start(tier: Tier, name: string): Promise<DemoPeer> {
     // WebRTC is an optional dependency in Node. Where it is missing, all tiers use TCP.
     const tcp = tier === 'server' || nodeStatus(this.first('server').waypost).webrtc !== 'on'
-    const waypost = await this.connect({ identity: name, tcp })
+    const waypost = await this.connect({ tcp, ...(CORRESPONDENTS.includes(name) && { identity: name }) })
     await configure(waypost, { ...CLUSTERS, ...TIERS[tier].settings })
     const news = await openTopic<string>(waypost, 'news', PATIENT)
     const peer: DemoPeer = { name, tier, waypost, news, received: new Map() }

@@ -8,6 +8,7 @@ import { openDht } from '../../client/dht/index.ts'
 import type { WaypostError } from '../../client/index.ts'
 import type { Narrator } from './narrator.ts'
 import {
+  CORRESPONDENTS,
   type DemoPeer,
   directLinksOf,
   hubsOf,
@@ -104,7 +105,10 @@ const mail: Step = {
     'A phone shuts down, and a desktop writes to it anyway. The message is encrypted to a post-quantum prekey, and ' +
     'waits in a mailbox at the edge until the phone starts again.',
   async run(network, narrator) {
-    const [sender, phone] = [network.first('desktop'), network.first('phone')]
+    const [sender, phone] = network.peers.filter(({ name }) => CORRESPONDENTS.includes(name)) as [
+      DemoPeer,
+      DemoPeer,
+    ]
     const hasMailbox = (peer: DemoPeer) => reportOf(peer).mail?.state === 'open'
     await narrator.untilAll('both peers have a mailbox', [sender, phone], hasMailbox)
     await network.stop(phone)
