@@ -26,8 +26,17 @@ export const TIERS = {
 } as const satisfies Record<string, { count: number; settings: Partial<ConnectionSettings> }>
 export type Tier = keyof typeof TIERS
 
-/** All peers share one thread here, which adds to the round trips that they measure. The default diameter is 50 ms. */
-const CLUSTERS = { clusters: 'on', clusterDiameterMs: 10_000 } as const
+/**
+ * All peers share one thread here, which adds to the round trips that they measure. So a cluster may be much wider than the default of
+ * 50 ms, and links ping less often and are more patient.
+ */
+const SHARED_SETTINGS = {
+  clusters: 'on',
+  clusterDiameterMs: 10_000,
+  pingIntervalMs: 5_000,
+  suspectMs: 15_000,
+  failMs: 45_000,
+} as const
 
 /** The peers that exchange mail. They have persistent identities, so they keep their ids when they restart. */
 export const CORRESPONDENTS = ['desktop-1', 'phone-1']
@@ -108,7 +117,7 @@ export class Network {
     // WebRTC is an optional dependency in Node. Where it is missing, all tiers use TCP.
     const tcp = tier === 'server' || nodeStatus(this.first('server').waypost).webrtc !== 'on'
     const waypost = await this.connect({ tcp, ...(CORRESPONDENTS.includes(name) && { identity: name }) })
-    await configure(waypost, { ...CLUSTERS, ...TIERS[tier].settings })
+    await configure(waypost, { ...SHARED_SETTINGS, ...TIERS[tier].settings })
     const news = await openTopic<string>(waypost, 'news', PATIENT)
     const peer: DemoPeer = { name, tier, waypost, news, received: new Map() }
     news.on('message', (text, { via }) => void (this.#talking ?? peer.received.set(text, via)))
