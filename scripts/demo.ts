@@ -48,6 +48,10 @@ function openInBrowser(url: string): void {
     .unref()
 }
 
+// Node warns that each post-quantum algorithm of its WebCrypto is experimental, which would interrupt the narration.
+process.removeAllListeners('warning')
+process.on('warning', (warning) => warning.name === 'ExperimentalWarning' || console.warn(warning))
+
 const options = readOptions()
 const network = new Network(await choosePort(options.port))
 const narrator = new Narrator(TOUR.length, options.pauses)

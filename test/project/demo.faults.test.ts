@@ -8,7 +8,6 @@ import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { root } from '../../scripts/paths.ts'
 import { freePort } from '../support/local-edge.ts'
-import { readJson } from './repository-files.ts'
 
 const TOUR_MS_MAX = 600_000
 const options = { tags: ['slow'], timeout: TOUR_MS_MAX + 60_000 }
@@ -16,8 +15,7 @@ const options = { tags: ['slow'], timeout: TOUR_MS_MAX + 60_000 }
 it('the demo passes every step, keeps its peers running, and stops cleanly on Ctrl-C', options, async () => {
   const port = await freePort()
   const temporary = mkdtempSync(join(tmpdir(), 'waypost-demo-test-'))
-  const [, ...script] = (readJson('package.json').scripts.demo as string).split(' ')
-  const demo = spawn(process.execPath, [...script, '--port', `${port}`, '--no-open', '--no-pauses'], {
+  const demo = spawn(process.execPath, ['scripts/demo.ts', '--port', `${port}`, '--no-open', '--no-pauses'], {
     cwd: root,
     env: { ...process.env, TMPDIR: temporary },
   })
