@@ -18,11 +18,11 @@ import { DEADLINE_MS } from './narrator.ts'
 /** Options for calls whose default timeout of 30 s may be too short on a busy machine. */
 export const PATIENT = { timeoutMs: DEADLINE_MS }
 
-/** Desktops and phones stand in for browsers, so they open no TCP port, and keep few links. */
+/** Desktops and phones stand in for browsers, so they open no TCP port. Phones keep three links, as they do in a browser. */
 export const TIERS = {
   server: { count: 4, settings: {} },
-  desktop: { count: 8, settings: { serverLinksMin: 4, serverLinksMax: 12 } },
-  phone: { count: 12, settings: { mode: 'light', serverLinksMin: 3, serverLinksMax: 4 } },
+  desktop: { count: 4, settings: {} },
+  phone: { count: 16, settings: { mode: 'light', serverLinksMin: 2, serverLinksMax: 3 } },
 } as const satisfies Record<string, { count: number; settings: Partial<ConnectionSettings> }>
 export type Tier = keyof typeof TIERS
 
@@ -33,9 +33,9 @@ export type Tier = keyof typeof TIERS
 const SHARED_SETTINGS = {
   clusters: 'on',
   clusterDiameterMs: 10_000,
-  pingIntervalMs: 5_000,
-  suspectMs: 15_000,
-  failMs: 45_000,
+  pingIntervalMs: 10_000,
+  suspectMs: 20_000,
+  failMs: 60_000,
 } as const
 
 /** The peers that exchange mail. They have persistent identities, so they keep their ids when they restart. */
@@ -110,6 +110,18 @@ export class Network {
     const waypost = await connect(this.url, { directory, joinTimeoutMs: DEADLINE_MS, ...options })
     this.#clients.push(waypost)
     return waypost
+  }
+
+  /**
+   * Subscribes ten listeners without direct links while `action` runs. A topic with fewer than ten subscribers is a full mesh, and stays
+   * one for a minute after it has grown. Without the listeners, the first peers would therefore connect to all later ones, which is more
+   * than one thread can carry on a slow machine.
+   */
+  async withListeners(action: () => Promise<void>): Promise<void> {
+    const listeners = await Promise.all(Array.from({ length: 10 }, () => this.connect({ relayOnly: true })))
+    await Promise.all(listeners.map((each) => openTopic(each, 'news', PATIENT)))
+    await action()
+    await Promise.all(listeners.map((each) => each.close()))
   }
 
   /** Brings a peer online. */

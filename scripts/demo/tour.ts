@@ -39,19 +39,26 @@ async function untilReported(network: Network, narrator: Narrator): Promise<void
   })
 }
 
+/** Starts each peer once the previous one has its links, so that the handshakes do not pile up. */
+async function startTiers(network: Network, narrator: Narrator): Promise<void> {
+  for (const [tier, { count }] of Object.entries(TIERS) as [Tier, { count: number }][])
+    await narrator.until(`${count} ${tier}s are online`, count, async () => {
+      const { length } = network.all(tier)
+      const { peers } = network
+      if (peers.length < 3 || isInMesh(peers.at(-1) as DemoPeer))
+        await network.start(tier, `${tier}-${length + 1}`)
+      return network.all(tier).length
+    })
+}
+
 const mesh: Step = {
   title: 'The mesh forms',
   story:
-    'Peers of three tiers subscribe to one topic. The 4 servers accept TCP and WebRTC. The 8 desktops use only WebRTC, as ' +
-    'browsers do. The 12 phones are light peers, which keep few links and forward nothing. They meet at the edge, and ' +
+    'Peers of three tiers subscribe to one topic. The 4 servers accept TCP and WebRTC. The 4 desktops use only WebRTC, as ' +
+    'browsers do. The 16 phones are light peers, which keep few links and forward nothing. They meet at the edge, and ' +
     'secure each link with ML-KEM and ML-DSA. Watch the graph grow in the dashboard.',
   async run(network, narrator) {
-    for (const [tier, { count }] of Object.entries(TIERS))
-      await narrator.until(`${count} ${tier}s are online`, count, async () => {
-        const number = network.all(tier as Tier).length + 1
-        await network.start(tier as Tier, `${tier}-${number}`)
-        return number
-      })
+    await network.withListeners(() => startTiers(network, narrator))
     await narrator.untilAll('every peer has direct links to at least two neighbours', network.peers, isInMesh)
     const ends = network.peers.flatMap(directLinksOf)
     const [tcp, all] = [ends.filter(({ transport }) => transport === 'tcp'), ends].map(({ length }) =>
@@ -197,7 +204,7 @@ const training: Step = {
     'Four servers and four desktops fit a linear model with eight weights. Each has data about only two of them, so ' +
     'none can learn the model alone. After each round of training, they average their weights with an all-reduce.',
   async run(network, narrator) {
-    const trainers = [...network.all('server'), ...network.all('desktop').slice(0, 4)]
+    const trainers = [...network.all('server'), ...network.all('desktop')]
     const computes = await Promise.all(
       trainers.map(async ({ waypost }) => openCompute(await waypost.join('training'), PATIENT)),
     )
