@@ -50,7 +50,7 @@ export interface DemoPeer {
   readonly tier: Tier
   readonly waypost: Waypost
   readonly news: Topic<string>
-  /** How each message of the topic arrived. It is only filled during the tour. */
+  /** How each message of the topic arrived. */
   readonly received: Map<string, 'relay' | 'direct'>
 }
 
@@ -132,7 +132,7 @@ export class Network {
     await configure(waypost, { ...SHARED_SETTINGS, ...TIERS[tier].settings })
     const news = await openTopic<string>(waypost, 'news', PATIENT)
     const peer: DemoPeer = { name, tier, waypost, news, received: new Map() }
-    news.on('message', (text, { via }) => void (this.#talking ?? peer.received.set(text, via)))
+    news.on('message', (text, { via }) => void peer.received.set(text, via))
     this.peers.push(peer)
     return peer
   }

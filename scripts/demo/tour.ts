@@ -275,6 +275,9 @@ const clusters: Step = {
   },
 }
 
+/** A topic does not promise delivery during an outage, only to report a loss. So the phone repeats its message until everyone has it. */
+const REPEAT_MS = 10_000
+
 const outage: Step = {
   title: 'The edge dies, and the peers carry on',
   story:
@@ -293,13 +296,19 @@ const outage: Step = {
     const sender = network.first('phone')
     const others = peers.filter((peer) => peer !== sender)
     const text = 'We are still here.'
-    // The call settles only when the edge is back, so it is awaited further down.
-    const sent = Promise.allSettled([sender.news.send(text, PATIENT)])
-    await narrator.untilAll(
-      `all ${others.length} other peers received "${text}" from a neighbour`,
-      others,
-      ({ received }) => received.get(text) === 'direct',
-    )
+    let sends = 0
+    const publish = () => {
+      sends++
+      // Only the relay confirms a message, so this call times out unless the edge returns soon. We check the receivers instead.
+      sender.news.send(text).catch(() => {})
+    }
+    publish()
+    const repeating = setInterval(publish, REPEAT_MS)
+    const hasText = ({ received }: DemoPeer) => received.get(text) === 'direct'
+    await narrator
+      .untilAll(`all ${others.length} other peers received "${text}" from a neighbour`, others, hasText)
+      .finally(() => clearInterval(repeating))
+    if (sends > 1) narrator.check(true, `${sender.name} published it ${sends} times until then`)
 
     await network.startEdge()
     await narrator.untilAll(
@@ -307,8 +316,7 @@ const outage: Step = {
       peers,
       ({ news }) => news.state === 'connected',
     )
-    const [outcome] = await sent
-    if (outcome.status === 'rejected') throw outcome.reason
+    await sender.news.send('The edge is back.', PATIENT)
     await untilReported(network, narrator)
   },
 }
