@@ -235,6 +235,18 @@ it.each([
   expect([of('deliver').length, of('missed').length]).toEqual(expected)
 })
 
+it('accepts a late publisher key during an outage, but only from the neighbour whose message is waiting for it', () => {
+  const { clock, dispatch, receive, wait, of } = subscriber()
+  dispatch({ kind: 'relayLost' })
+  const publisherKey = toyPublisherKey(7, clock.nowMs)
+  receive('a', { kind: 'unrelayed', message: toyMessage(publisherKey, clock.nowMs) })
+  wait(GOSSIP_DEFAULTS.promiseMs + 1_000)
+  receive('c', { kind: 'publisherKey', publisherKey })
+  expect(of('check')).toEqual([])
+  receive('a', { kind: 'publisherKey', publisherKey })
+  expect(of('deliver')).toHaveLength(1)
+})
+
 it('neither duplicates nor loses messages when the clock jumps a day ahead', () => {
   const { publisherKey, clock, dispatch, receive, wait, reconnect, next, of } = subscriber()
   const [before, after] = [next(), next()]

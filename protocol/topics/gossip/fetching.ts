@@ -133,6 +133,11 @@ export class PublisherKeys {
     return this.#known.get(session)
   }
 
+  /** Returns true if a message from this source is waiting for the key. */
+  isAwaited(session: string, source: string): boolean {
+    return this.#held.get(session)?.arrivals.some(({ from }) => from === source) ?? false
+  }
+
   /** Only the relay may replace a known key, which it does when it adds the edge's endorsement. */
   received(from: string, publisherKey: PublisherKey, nowMs: number): void {
     const known = this.#known.get(publisherKey.session)

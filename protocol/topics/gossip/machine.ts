@@ -265,10 +265,15 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         return
       case 'want':
         return this.#serve(from, neighbour, frame.ids, nowMs)
-      case 'publisherKey':
-        if (this.#wants.answered(frame.publisherKey.session, from))
-          this.#publisherKeys.received(from, frame.publisherKey, nowMs)
-        return
+      case 'publisherKey': {
+        const { publisherKey } = frame
+        // A late key still counts if this neighbour's message is waiting for it, because during an outage there may be no other source.
+        const isWanted =
+          this.#wants.answered(publisherKey.session, from) ||
+          (this.#publisherKeys.isAwaited(publisherKey.session, from) &&
+            this.#charge(neighbour, costOf(publisherKey), nowMs))
+        return isWanted ? this.#publisherKeys.received(from, publisherKey, nowMs) : undefined
+      }
       case 'wantPublisherKey': {
         const publisherKey = this.#publisherKeys.get(frame.session)
         if (publisherKey && this.#charge(neighbour, costOf(publisherKey), nowMs))
