@@ -229,7 +229,7 @@ const ban: Step = {
   title: 'An abuser is banned',
   story:
     'A stranger joins a chat room and sends spam. A server that moderates the room counts the messages, and reports the ' +
-    'sender to POST /network/blacklist. The ban appears on the Admin page of the dashboard.',
+    'sender to POST /network/blacklist. The ban appears on the Administration page of the dashboard.',
   async run(network, narrator) {
     const lobby = await network.first('server').waypost.join('lobby')
     const senders: string[] = []
