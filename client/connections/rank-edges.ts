@@ -7,6 +7,8 @@ import { nowMs } from '../core/index.ts'
 /** Number of requests that measure an edge's latency and reliability. */
 const SAMPLES = 4
 const ANSWER_TIMEOUT_MS = 3_000
+/** We read no more than this of a response, so that an edge gains nothing by padding it, and cannot fill our memory. */
+const READ_BYTES_MAX = 200_000
 
 /** `score` is between 0 and 100. `load` and `reliability` are fractions. */
 export interface RankedEdge {
@@ -18,26 +20,35 @@ export interface RankedEdge {
   readonly reliability: number
 }
 
-/** Resolves to undefined if the request fails, which counts against the edge's reliability. */
-function timed(edge: string, path: string) {
+async function timed(edge: string, path: string) {
   const startMs = nowMs()
   const init = { cache: 'no-store', signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS) } as const
-  return fetch(edge.replace(/\/?$/, path), init)
-    .then(async (response) =>
-      response.ok ? { body: await response.json(), ms: nowMs() - startMs } : undefined,
-    )
-    .catch(() => undefined)
+  const response = await fetch(edge.replace(/\/?$/, path), init)
+  const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader()
+  let text = ''
+  for (
+    let next = await reader?.read();
+    next?.value && text.length < READ_BYTES_MAX;
+    next = await reader?.read()
+  )
+    text += next.value
+  await reader?.cancel()
+  return { text: response.ok ? text.slice(0, READ_BYTES_MAX) : '', ms: nowMs() - startMs }
 }
 
 async function measure(url: string, network: string) {
-  const requests = Array.from({ length: SAMPLES }, () => timed(url, `/v1/bootstrap?network=${network}`))
-  const answers = (await Promise.all(requests)).filter((answer) => answer !== undefined)
+  const requests = Array.from({ length: SAMPLES }, async () => {
+    const { text, ms } = await timed(url, `/v1/bootstrap?network=${network}`)
+    return { ms, difficulty: Number(JSON.parse(text).difficulty) || 0 }
+  })
+  // A request that fails counts against the edge's reliability.
+  const answers = (await Promise.allSettled(requests)).flatMap((each) => ('value' in each ? each.value : []))
   const latencyMs = Math.min(...answers.map(({ ms }) => ms))
-  // The OpenAPI document is the largest response that an edge gives to anyone. Its download includes a round trip, so this is a lower bound.
-  const large = answers[0] && (await timed(url, '/openapi.json'))
-  const bandwidthMbps = large ? (8 * JSON.stringify(large.body).length) / Math.max(1, large.ms) / 1_000 : 0
+  // The OpenAPI document is the largest response that an edge gives to anyone. It may be compressed, so this is a rough estimate.
+  const large = answers[0] && (await timed(url, '/openapi.json').catch(() => undefined))
+  const bandwidthMbps = large ? (8 * large.text.length) / Math.max(1, large.ms) / 1_000 : 0
   // An edge publishes no load, but it demands more proof of work as it gets busier.
-  const load = (Number(answers[0]?.body?.difficulty) || 0) / PROOF_OF_WORK_BITS_MAX
+  const load = Math.min(1, Math.max(0, answers[0]?.difficulty ?? 0) / PROOF_OF_WORK_BITS_MAX)
   const facts = { latencyMs, bandwidthMbps, load, reliability: answers.length / SAMPLES }
   return { url, ...facts, score: answers.length === 0 ? 0 : relayScore(facts, undefined) }
 }

@@ -1,18 +1,20 @@
 // Connects room members through a third member during an outage, as protocol/connections/relay-table.ts decides, and forwards the records
 // of other members when this client is their relay.
 
+import { ForwardingShares } from '../../protocol/connections/bandwidth/forwarding-shares.ts'
 import { encodeFrame, endpointOf, keyOf, type RelayFrame } from '../../protocol/connections/frames.ts'
 import { RELAY_TICK_MS, RelayTable, type RoomMember } from '../../protocol/connections/relay-table.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
-import { MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
+import { MIB } from '../../protocol/core/base/units.ts'
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
 import { type Endpoint, type FeatureHost, type LinkControl, nowMs } from '../core/index.ts'
+import { signRequest, verifyRequest } from './circuit-requests.ts'
 import { isRelayPeer } from './device.ts'
 import type { Traffic } from './traffic.ts'
 
 /** Maximum size of the forwarded records that one member has not acknowledged yet. Further records are dropped, and their sender resends them. */
 const PENDING_BYTES_MAX = MIB
-/** Each pending record counts this much more than its size, for the memory that tracks it. */
+/** Each pending record counts this much more than its size, for the memory and the work that it takes. */
 const PENDING_OVERHEAD_BYTES = 512
 
 export class RoomRelays {
@@ -25,6 +27,9 @@ export class RoomRelays {
   readonly #pendingBytes = new Map<string, number>()
   /** For each neighbour, the members that we last offered to reach. We forward to no others. */
   readonly #offered = new Map<string, readonly { readonly peer: string }[]>()
+  readonly #shares = new ForwardingShares()
+  /** The requests that we have verified in this tick. Each relay gets one signature check per member. */
+  readonly #verified = new Set<string>()
   #forwardedBytes = 0
   #timer: ReturnType<typeof setInterval> | undefined
 
@@ -53,37 +58,50 @@ export class RoomRelays {
   receive(from: Endpoint, frame: RelayFrame): void {
     const sender = keyOf(from)
     if (frame.kind === 'relayOffer') this.#table.offered(sender, frame, nowMs())
-    else if (frame.kind === 'relayTo') void this.#forward(sender, frame.peer, frame.bytes)
-    else if (frame.bytes.length === 0) this.#table.requested(sender, frame.peer, nowMs())
+    else if (frame.kind === 'relayTo') void this.#forward(sender, frame)
+    else if (frame.isRequest) void this.#requested(sender, frame.peer, frame.bytes)
     else if (this.#table.circuits.get(frame.peer)?.relay !== sender) this.#host.dropped('stale')
     else this.#paths.get(frame.peer)?.end?.receive('relay', frame.bytes)
   }
 
-  async #forward(from: string, to: string, bytes: Uint8Array): Promise<void> {
+  async #requested(relay: string, peer: string, bytes: Uint8Array): Promise<void> {
+    if (!this.#table.mayRequest(relay, peer) || this.#verified.has(relay + peer)) return
+    this.#verified.add(relay + peer)
+    const number = await verifyRequest(this.#host, peer, relay, bytes)
+    if (number === undefined) this.#host.dropped('malformed')
+    else this.#table.requested(relay, peer, number)
+  }
+
+  async #forward(from: string, { peer: to, isRequest, bytes }: Extract<RelayFrame, { kind: 'relayTo' }>) {
     if (!this.#offered.get(from)?.some(({ peer }) => peer === to)) return this.#host.dropped('unknown-peer')
     const cost = bytes.length + PENDING_OVERHEAD_BYTES
     const pending = () => this.#pendingBytes.get(to) ?? 0
-    if (pending() + cost > PENDING_BYTES_MAX) return this.#host.dropped('over-window')
+    if (pending() + cost > PENDING_BYTES_MAX || !this.#shares.take(from, cost, this.#settings, nowMs()))
+      return this.#host.dropped('over-window')
     this.#pendingBytes.set(to, pending() + cost)
-    const frame = { kind: 'relayFrom', peer: from, bytes } as const
+    const frame = { kind: 'relayFrom', peer: from, isRequest, bytes } as const
     if (await this.#traffic.send(endpointOf(to), frame, { forOthers: true }))
       this.#forwardedBytes += bytes.length
+    else this.#shares.refused(from, nowMs())
     if (pending() === cost) this.#pendingBytes.delete(to)
     else this.#pendingBytes.set(to, pending() - cost)
   }
 
   #tick(): void {
     const members = this.#settings.roomRelays === 'on' ? this.#members() : new Map<string, RoomMember>()
+    this.#verified.clear()
     this.#table.tick(members, nowMs(), Math.random)
     this.#offer(this.#settings.relay === 'on' && isRelayPeer(this.#settings) ? members.keys() : [])
     for (const [peer, { circuit, end }] of this.#paths)
       if (this.#table.circuits.get(peer) !== circuit && this.#paths.delete(peer)) end?.close()
     for (const [peer, circuit] of this.#table.circuits) {
-      const send = (bytes: Uint8Array) =>
-        this.#traffic.sendNow(endpointOf(circuit.relay), { kind: 'relayTo', peer, bytes })
+      const send = (bytes: Uint8Array, isRequest = false) =>
+        this.#traffic.sendNow(endpointOf(circuit.relay), { kind: 'relayTo', peer, isRequest, bytes })
       // Signals are not authenticated, so they never go through the relay, which could forge them.
       const forward = (as: string, bytes: Uint8Array) => as === 'relay' && send(bytes)
-      if (keyOf(this.#host.self) < peer) void send(NO_BYTES)
+      // The request is repeated until the peer answers.
+      if (keyOf(this.#host.self) < peer && (!this.#paths.has(peer) || circuit.probedAtMs !== undefined))
+        void signRequest(this.#host, peer, circuit).then((request) => send(request, true))
       const path = this.#paths.get(peer) ?? {
         circuit,
         end: this.#host.links.openCircuit(endpointOf(peer), forward, true),
@@ -94,7 +112,7 @@ export class RoomRelays {
       const answered = () => {
         if (this.#paths.get(peer) !== path) return // The probe may have taken a later circuit.
         this.#table.answered(circuit)
-        path.end?.confirm()
+        path.end?.confirm(() => Object.assign(circuit, { isStalled: true }))
       }
       // A failure needs no handling here, because the table notices that the probe stays unanswered.
       this.#host

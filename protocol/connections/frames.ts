@@ -81,9 +81,9 @@ const frame = t.union({
   data: { overlay: t.u32, bytes: t.rest },
   /** What a room member says about itself as a relay. `load` is the fraction of its forwarding limit that is in use. */
   relayOffer: { load: thousandths, routes, region: t.optional(t.oneOf(...REGIONS)) },
-  /** Like `forward` and `forwarded`, but between the members of a room. Empty bytes request a circuit. */
-  relayTo: { peer, bytes: t.rest },
-  relayFrom: { peer, bytes: t.rest },
+  /** Like `forward` and `forwarded`, but between the members of a room. The bytes are a record, or a signed request for a circuit. */
+  relayTo: { peer, isRequest: t.flag, bytes: t.rest },
+  relayFrom: { peer, isRequest: t.flag, bytes: t.rest },
 })
 
 export type Coordinate = t.Infer<typeof coordinate>

@@ -9,7 +9,9 @@
 // Invariants
 // 1. There is at most one circuit per peer, and only to a member that we cannot reach in any other way.
 // 2. An offer names only members that share a room with its receiver.
-// 3. A relay that failed recently is neither chosen nor accepted while another relay, which has not, offers the same peer.
+// 3. A relay that recently failed to reach a peer is not chosen for that peer while another relay, which has not, offers it. The failure
+//    does not exclude the relay for other peers, because a peer can cause it by staying silent.
+// 4. The other end follows the chooser's newest request, and never returns to a circuit that has failed.
 
 import { BoundedMap } from '../core/base/bounded-map.ts'
 import type { Region } from '../core/edge/regions.ts'
@@ -28,8 +30,8 @@ const OFFER_MS = 3 * RELAY_TICK_MS
 const AVOID_MS = 60_000
 /** A failure halves a relay's reputation. Each answered probe moves it this fraction of the way to 1. */
 const REPUTATION_GAIN = 0.02
-/** Maximum number of relays whose reputation is remembered. */
-const REPUTATIONS_MAX = 256
+/** Maximum number of peers whose reputation, failures or request numbers are remembered. */
+const PEERS_MAX = 1_000
 
 /** What the host knows about a member of the application's rooms. */
 export interface RoomMember extends LinkQuality {
@@ -42,6 +44,10 @@ export interface RoomMember extends LinkQuality {
 
 export interface RoomCircuit {
   readonly relay: string
+  /** Increases with each choice of the member that chooses, so that a relay cannot replay an earlier request. */
+  readonly number: number
+  /** True if the link could not get something through. A relay could pass the small probes and drop everything else. */
+  isStalled?: boolean
   /** When the unanswered probe was sent, if there is one. */
   probedAtMs?: number | undefined
 }
@@ -54,7 +60,12 @@ export class RelayTable {
   readonly #settings: ConnectionSettings
   readonly #offers = new Map<string, RelayOffer & { readonly atMs: number }>()
   /** Keyed by peer id, so that a relay cannot clear its record by reloading. */
-  readonly #records = new BoundedMap<string, { reputation: number; failedAtMs: number }>(REPUTATIONS_MAX)
+  readonly #records = new BoundedMap<string, { reputation: number }>(PEERS_MAX)
+  /** For each peer, the recent failures of relays to reach it, oldest first. */
+  readonly #failures = new BoundedMap<string, { id: string; atMs: number }[]>(PEERS_MAX)
+  /** For each peer, the lowest request number that we still accept. */
+  readonly #numbersMin = new BoundedMap<string, number>(PEERS_MAX)
+  #choices = 0
   #members: ReadonlyMap<string, RoomMember> = new Map()
 
   constructor(self: string, settings: ConnectionSettings) {
@@ -64,7 +75,7 @@ export class RelayTable {
 
   recordOf(relay: string) {
     const { id } = endpointOf(relay)
-    const record = this.#records.get(id) ?? { reputation: 0.5, failedAtMs: Number.NEGATIVE_INFINITY }
+    const record = this.#records.get(id) ?? { reputation: 0.5 }
     this.#records.set(id, record)
     return record
   }
@@ -85,9 +96,16 @@ export class RelayTable {
     if (this.#isDirect(relay)) this.#offers.set(relay, { ...offer, atMs: nowMs })
   }
 
-  /** Called when a relay says that the peer wants a circuit, which may be a lie. */
-  requested(relay: string, peer: string, nowMs: number): void {
-    if (this.#candidates(peer, nowMs).some((each) => each.relay === relay)) this.circuits.set(peer, { relay })
+  /** Returns true if the peer may request a circuit through this relay. */
+  mayRequest(relay: string, peer: string): boolean {
+    return peer < this.#self && this.#isDirect(relay) && needsRelay(this.#members.get(peer))
+  }
+
+  /** Called with a request that the peer has signed. The relay may have kept it for a while, or may be repeating it. */
+  requested(relay: string, peer: string, number: number): void {
+    if (!this.mayRequest(relay, peer) || number < (this.#numbersMin.get(peer) ?? 0)) return
+    this.#numbersMin.set(peer, number)
+    if (this.circuits.get(peer)?.number !== number) this.circuits.set(peer, { relay, number })
   }
 
   /** Called when the peer has acknowledged the circuit's probe. */
@@ -102,13 +120,15 @@ export class RelayTable {
     this.#members = members
     for (const [relay, { atMs }] of this.#offers)
       if (nowMs - atMs > OFFER_MS || !this.#isDirect(relay)) this.#offers.delete(relay)
-    for (const [peer, { relay, probedAtMs = nowMs }] of this.circuits) {
-      // A relay could pass the small probes and drop everything else, so a message that has timed out counts as a failure too.
-      const hasLostMessage = (members.get(peer)?.reliability ?? 1) < (before.get(peer)?.reliability ?? 0)
+    for (const [peer, { relay, number, isStalled, probedAtMs = nowMs }] of this.circuits) {
       if (!needsRelay(members.get(peer))) this.circuits.delete(peer)
-      else if (hasLostMessage || nowMs - probedAtMs >= RELAY_SILENCE_MS || !this.#isDirect(relay)) {
-        const record = this.recordOf(relay)
-        Object.assign(record, { reputation: record.reputation / 2, failedAtMs: nowMs })
+      else if (isStalled || nowMs - probedAtMs >= RELAY_SILENCE_MS || !this.#isDirect(relay)) {
+        this.recordOf(relay).reputation /= 2
+        this.#failures.set(peer, [
+          ...this.#failuresOf(peer, nowMs),
+          { id: endpointOf(relay).id, atMs: nowMs },
+        ])
+        this.#numbersMin.set(peer, number + 1)
         this.circuits.delete(peer)
       }
     }
@@ -121,20 +141,21 @@ export class RelayTable {
     return this.#members.get(peer)?.directMs !== undefined
   }
 
-  /** Returns the relays for a new circuit. If all of them have failed recently, only the one that failed first gets another chance. */
-  #candidates(peer: string, nowMs: number) {
-    if (this.circuits.has(peer) || !needsRelay(this.#members.get(peer))) return []
-    const all = [...this.#offers].flatMap(([relay, offer]) => {
-      const route = offer.routes.find((each) => each.peer === peer)
-      const failedAtMs = Math.max(nowMs - AVOID_MS, this.recordOf(relay).failedAtMs)
-      return route ? [{ relay, failedAtMs, ...offer, ...route }] : []
-    })
-    return all.filter(({ failedAtMs }) => all.every((other) => failedAtMs <= other.failedAtMs))
+  #failuresOf(peer: string, nowMs: number) {
+    return this.#failures.get(peer)?.filter(({ atMs }) => nowMs - atMs < AVOID_MS) ?? []
   }
 
+  /** If all relays have failed recently, the one that failed first gets another chance. */
   #choose(peer: string, nowMs: number, random: () => number): void {
+    if (this.circuits.has(peer) || !needsRelay(this.#members.get(peer))) return
     const regionsInUse = [...this.circuits.values()].map(({ relay }) => this.#offers.get(relay)?.region)
-    const rated = this.#candidates(peer, nowMs).map(({ relay, region, load, ...secondHop }) => {
+    const failures = this.#failuresOf(peer, nowMs)
+    // After a failure, claims no longer count. Otherwise every relay that lies would be tried before the first honest one.
+    const strategy = failures.length > 0 ? 'random' : this.#settings.relayStrategy
+    const rated = [...this.#offers].flatMap(([relay, { region, load, routes }]) => {
+      const secondHop = routes.find((each) => each.peer === peer)
+      if (secondHop === undefined) return []
+      const failure = failures.findLastIndex(({ id }) => id === endpointOf(relay).id)
       const { directMs = 0, bandwidthKbps = secondHop.kbps } = this.#members.get(relay) ?? {}
       const latencyMs = directMs + secondHop.directMs
       const bandwidthMbps = Math.min(bandwidthKbps, secondHop.kbps, Number.MAX_SAFE_INTEGER) / 1_000
@@ -142,10 +163,12 @@ export class RelayTable {
       const score = relayScore({ latencyMs, bandwidthMbps, region, load, reliability }, this.region)
       const diverse = Number(!regionsInUse.includes(region))
       const preferences = { score: 0, 'least-loaded': -load, diverse, random: random() }
-      return { relay, score, preference: preferences[this.#settings.relayStrategy] }
+      return { relay, failure, score, preference: preferences[strategy] }
     })
-    const [best] = rated.sort((one, other) => other.preference - one.preference || other.score - one.score)
-    if (best !== undefined) this.circuits.set(peer, { relay: best.relay })
+    const [best] = rated.sort(
+      (a, b) => a.failure - b.failure || b.preference - a.preference || b.score - a.score,
+    )
+    if (best !== undefined) this.circuits.set(peer, { relay: best.relay, number: ++this.#choices })
   }
 }
 

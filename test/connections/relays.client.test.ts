@@ -1,7 +1,11 @@
 // Kills a real edge under room members that have no direct path. Ada speaks only TCP and Bob only WebRTC, and the relays speak both.
 
 import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
 import { expect, it, onTestFinished } from 'vitest'
+import { signRequest, verifyRequest } from '../../client/connections/circuit-requests.ts'
 import { configure, rankEdges } from '../../client/connections/index.ts'
 import type { ConnectionsStatus } from '../../client/connections/types.ts'
 import { hostOf } from '../../client/core/index.ts'
@@ -78,20 +82,21 @@ it('members without a direct path talk through a third one while the edge is dow
   await ada.chat.sendFile(new Blob([bytes]), { to: bob.id })
   expect(bytes.equals(await (await file).bytes())).toBe(true)
 
-  // The relay reads, corrupts and replays what it forwards. Later it forwards nothing at all.
+  // The relay reads, corrupts and replays what it forwards. Later it forwards only small records, such as the probes.
   const [hostile, honest] = relays[0]?.id === relaysOf(ada.waypost)[0]?.relay ? relays : relays.toReversed()
   const seen: Uint8Array[] = []
   let isDropping = false
   tamper(hostile?.waypost as Waypost, (record) => {
     seen.push(record.slice())
     const corrupted = record.map((byte, at) => (at === record.length - 1 ? byte ^ 1 : byte))
-    return isDropping ? [] : [corrupted, record, ...seen.slice(-3)]
+    if (isDropping) return record.length < 8_000 ? [record] : []
+    return [corrupted, record, ...seen.slice(-3)]
   })
   for (let count = 0; count < 5; count++) await say(`a secret ${count}`)
   expect(seen.length).toBeGreaterThan(0)
   expect(Buffer.concat(seen).includes('a secret')).toBe(false)
   isDropping = true
-  await say('acknowledged only once Bob has it')
+  await say('acknowledged only once Bob has it'.repeat(500))
   await expect.poll(() => bob.received).toEqual(sent)
   expect(relaysOf(ada.waypost)).toMatchObject([{ relay: honest?.id }])
 
@@ -119,6 +124,7 @@ it("relays between a user's two devices on a closed edge, and bounds what it hol
   const flood = encodeFrame({
     kind: 'relayTo',
     peer: keyOf(hostOf(phone.waypost, 'test').self),
+    isRequest: false,
     bytes: new Uint8Array(60_000),
   })
   const floodAndCount = async (reason: string) => {
@@ -143,8 +149,38 @@ it("relays between a user's two devices on a closed edge, and bounds what it hol
     heldBytes += bytes.length
     return new Promise(() => {})
   }
+  await configure(relay.waypost, { forwardKbps: 1e6, peerForwardKbps: 1e6 })
   await expect.poll(() => floodAndCount('over-window'), patiently).toBeGreaterThan(3)
   expect(heldBytes).toBeLessThanOrEqual(1_048_576)
+})
+
+it('accepts a request for a circuit only from its signer, through its relay, at its receiver', async () => {
+  const edge = await startEdge()
+  const open = async () => hostOf((await member(edge)).waypost, 'connections')
+  const [ada, bob, mallory] = [await open(), await open(), await open()]
+  const [from, to] = [keyOf(ada.self), keyOf(bob.self)]
+  const circuit = { relay: 'relay', number: 7 }
+  const request = await signRequest(ada, to, circuit)
+  const forged = await signRequest({ ...ada, self: { ...ada.self, key: mallory.self.key } }, to, circuit)
+  const renumbered = request.map((byte, at) => (at === 0 ? byte ^ 1 : byte))
+  expect(await verifyRequest(bob, from, 'relay', request)).toBe(7)
+  expect(await verifyRequest(bob, from, 'another relay', request)).toBeUndefined()
+  expect(await verifyRequest(mallory, from, 'relay', request)).toBeUndefined()
+  for (const bytes of [forged, renumbered, new Uint8Array()])
+    expect(await verifyRequest(bob, from, 'relay', bytes)).toBeUndefined()
+})
+
+it('ranks a hostile edge without reading or parsing all that it sends', async () => {
+  const hostile = createServer(({ url }, response) => {
+    if (url === '/openapi.json')
+      response.write('['.repeat(1e6)) // This response never ends.
+    else response.end('{"difficulty":-99}')
+  }).listen(0, '127.0.0.1')
+  onTestFinished(() => void hostile.close().closeAllConnections())
+  await once(hostile, 'listening')
+  const [ranked] = await rankEdges([`http://127.0.0.1:${(hostile.address() as AddressInfo).port}`])
+  expect(ranked).toMatchObject({ load: 0, reliability: 1 })
+  expect(ranked?.bandwidthMbps).toBeGreaterThan(0)
 })
 
 it('ranks edges by what it measures, and puts a dead one last', { tags: ['slow'] }, async () => {

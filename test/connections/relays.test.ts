@@ -1,6 +1,7 @@
 // The choice of a relay among the members of a room, the reputation of relays, and what a relay agrees to forward.
 
 import { expect, it } from 'vitest'
+import { ForwardingShares } from '../../protocol/connections/bandwidth/forwarding-shares.ts'
 import { encodeFrame, type RelayOffer, tryDecodeFrame } from '../../protocol/connections/frames.ts'
 import {
   RELAY_SILENCE_MS,
@@ -38,7 +39,7 @@ function scene(changes: Partial<ConnectionSettings> = {}, random = Math.random) 
     }
   }
   const relayTo = (peer: string) => table.circuits.get(peer)?.relay
-  const request = (relay: string, peer: string) => table.requested(relay, peer, nowMs)
+  const request = (relay: string, peer: string, number: number) => table.requested(relay, peer, number)
   return { members, claims, table, request, pass, relayTo }
 }
 
@@ -91,13 +92,27 @@ it('still prefers the better reputation after a failure has stopped excluding a 
   expect(relayTo('z')).toBe('two')
 })
 
-it('replaces a relay that delivers the probes but loses a message', () => {
-  const { members, pass, relayTo } = scene()
-  members.set('z', { ...CUT_OFF, reliability: 1 })
-  pass(5_000, ['one', 'two'])
-  members.set('z', { ...CUT_OFF, reliability: 0.98 })
-  pass(1_000, ['one', 'two'])
+it('keeps using a relay for one peer, although another peer makes it look bad by staying silent', () => {
+  const { members, claims, table, pass, relayTo } = scene()
+  members.set('y', CUT_OFF)
+  claims.one = { directMs: 0 }
+  pass(2_000)
+  table.circuits.set('y', { relay: 'two', number: 0, probedAtMs: 1_000 })
+  pass(RELAY_SILENCE_MS + 1_000)
   expect(relayTo('z')).toBe('two')
+})
+
+it('stops believing offers after a failure, so that liars cannot line up ahead of an honest relay', () => {
+  let draws = 0
+  const { members, claims, pass, relayTo } = scene({}, () => 1 / ++draws)
+  for (const liar of ['three', 'four', 'five']) {
+    members.set(liar, DIRECT)
+    claims[liar] = { directMs: 0 }
+  }
+  pass(2_000)
+  expect(relayTo('z')).toBe('three')
+  pass(RELAY_SILENCE_MS)
+  expect(relayTo('z')).toBe('one')
 })
 
 it('tries the only relay again after it has failed', () => {
@@ -105,21 +120,45 @@ it('tries the only relay again after it has failed', () => {
   delete claims.two
   pass(20_000)
   pass(2_000, ['one'])
-  expect(table.circuits.get('z')).toEqual({ relay: 'one' })
+  expect(table.circuits.get('z')).toMatchObject({ relay: 'one', probedAtMs: undefined })
 })
 
-it('refuses forged requests for a stranger, for a reachable member, and from a relay that has just failed', () => {
+it('refuses requests from a stranger, from a reachable member, and from a member for which we choose', () => {
   const { members, request, pass, relayTo } = scene()
-  members.set('y', { ...CUT_OFF, isCutOff: false })
+  members.set('b', { ...CUT_OFF, isCutOff: false })
   pass(1_000)
-  for (const peer of ['stranger', 'y']) request('one', peer)
-  request('stranger', 'a')
-  expect(['stranger', 'y', 'a'].map(relayTo)).toEqual([undefined, undefined, undefined])
-  request('one', 'a')
-  expect(relayTo('a')).toBe('one')
-  pass(RELAY_SILENCE_MS + 1_000)
-  for (const relay of ['one', 'two', 'one']) request(relay, 'a')
+  for (const peer of ['alien', 'b', 'z']) request('one', peer, 1)
+  request('stranger', 'a', 1)
+  expect(['alien', 'b', 'z', 'a'].map(relayTo)).toEqual([undefined, undefined, undefined, undefined])
+})
+
+it('follows the newest request, and ignores the replay of an earlier or failed one', () => {
+  const { request, pass, relayTo } = scene()
+  pass(1_000)
+  request('one', 'a', 1)
+  request('two', 'a', 2)
+  request('one', 'a', 1)
   expect(relayTo('a')).toBe('two')
+  pass(RELAY_SILENCE_MS + 1_000)
+  request('two', 'a', 2)
+  expect(relayTo('a')).toBeUndefined()
+  request('two', 'a', 3)
+  expect(relayTo('a')).toBe('two')
+})
+
+it("halves a flooder's share of the forwarding limit while another sender is being refused", () => {
+  const [shares, settings] = [new ForwardingShares(), { ...DEFAULTS, peerForwardKbps: 800 }]
+  const floodKbps = (fromMs: number) => {
+    const times = Array.from({ length: 5_000 }, (_, ms) => fromMs + ms)
+    return (times.filter((ms) => shares.take('flooder', 1_000, settings, ms)).length * 8) / 5
+  }
+  floodKbps(0)
+  expect(floodKbps(5_000)).toBeCloseTo(800, -1)
+  shares.refused('victim', 10_000)
+  expect(floodKbps(10_000)).toBeCloseTo(400, -1)
+  expect(shares.take('victim', 64_000, settings, 15_000)).toBe(true)
+  floodKbps(15_000)
+  expect(floodKbps(20_000)).toBeCloseTo(800, -1)
 })
 
 it('closes a circuit without blame when the edge is back, or when the peer has left', () => {

@@ -1,8 +1,11 @@
 // An established peer vouches for newcomers at a real edge, which otherwise demands a proof of work for every pass.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
+import { hostOf } from '../../client/core/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { listDevices, redeemVoucher, vouchFor } from '../../client/users/api.ts'
+import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES } from '../../protocol/core/admission/limits.ts'
+import { CHALLENGE_TRIES_MAX, PASS_REQUEST_BYTES } from '../../protocol/core/admission/pass-issuer.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -40,6 +43,14 @@ it('admits only the named newcomer without work, within a quota that more identi
   const forged = (fromBase64url(voucher) as Uint8Array).map((byte, at) => (at === 31 ? byte ^ 1 : byte))
   await expect(redeemVoucher(thief, voucher)).rejects.toMatchObject({ code: 'not-allowed', cause: 'foreign' })
   await expect(redeemVoucher(newcomer, toBase64url(forged))).rejects.toMatchObject({ cause: 'forged' })
+  // A thief who also knows the newcomer's public key gets a few signature checks, and does not use up the voucher.
+  const body = new Uint8Array(PASS_REQUEST_BYTES)
+  body.set(fromBase64url(voucher) as Uint8Array)
+  body.set(hostOf(newcomer, 'test').self.key.publicKey, CHALLENGE_BYTES + PROOF_OF_WORK_BYTES)
+  const headers = { 'Content-Type': 'application/octet-stream', 'CF-Connecting-IP': '203.0.113.9' }
+  const steal = async () => (await fetch(`${edge.url}/v1/passes`, { method: 'POST', body, headers })).status
+  for (let count = 0; count < CHALLENGE_TRIES_MAX; count++) expect(await steal()).toBe(403)
+  expect(await steal()).toBe(409)
   await redeemVoucher(newcomer, voucher)
   expect((await newcomer.join(newRoom())).state).toBe('connected')
 

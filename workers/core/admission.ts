@@ -74,13 +74,13 @@ export async function issuePass(
   const context = await admissionContext(env)
   const nowMs = Date.now()
   const { origin } = new URL(c.req.url)
+  const address = limitedAddress(c.req.raw, env)
   const takeFree = () =>
-    context.bits(nowMs) === 0 ||
-    (context.isCalm(nowMs) && takeFreePass(env, limitedAddress(c.req.raw, env), nowMs))
+    context.bits(nowMs) === 0 || (context.isCalm(nowMs) && takeFreePass(env, address, nowMs))
   const issued = await decidePass(
     context,
     body,
-    { origin, network: c.get('network'), socket, bitsMin: minProofOfWorkBits(c), takeFree },
+    { origin, network: c.get('network'), socket, address, bitsMin: minProofOfWorkBits(c), takeFree },
     nowMs,
   )
   if (typeof issued !== 'string') context.load.note(nowMs)

@@ -20,6 +20,7 @@ export class Circuit implements Relay {
   readonly sentHello = undefined
   /** A circuit has no roster from the edge, so it reports no rights for either endpoint. */
   readonly machine = { roster: { access: new Map() } }
+  declare onStall: () => void
   readonly #links: Links
   readonly #forward: Forward
   readonly #changed: (link: PeerLink) => void
@@ -67,8 +68,12 @@ export class Circuit implements Relay {
     else this.#link.signalled(bytes)
   }
 
-  /** Records that the endpoint has answered through this circuit. The circuit then keeps it in our rooms, as a direct connection does. */
-  confirm(): void {
+  /**
+   * Records that the endpoint has answered through this circuit. The circuit then keeps it in our rooms, as a direct connection does.
+   * `onStall` is called when the link has resent something several times without getting it through.
+   */
+  confirm(onStall: () => void): void {
+    this.onStall = onStall
     this.#link.confirmedCircuit = this
     this.#changed(this.#link)
   }

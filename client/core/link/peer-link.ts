@@ -228,7 +228,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   /** True if the endpoint's latest departure from a room was not caused by a lost connection. */
   hasLeft = false
   /** The circuit through which the endpoint is known to answer, if there is one. */
-  declare confirmedCircuit: Relay | undefined
+  declare confirmedCircuit: { onStall?: () => void } | undefined
   datagramAtMs = 0
   /** Measures reliability and bandwidth. It is attached when the features load, so that its code is not in a page's first script. */
   meter: { track(bytes: number, sending: Promise<LinkVia>): void; read(): LinkQuality } | undefined
@@ -440,6 +440,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       case 'pathChanged':
         return this.#listener.pathChanged(this)
       case 'unanswered':
+        this.confirmedCircuit?.onStall?.()
         return this.secure.unanswered()
       case 'directSilent':
         // If we have lost our network, the sockets of our rooms are dead too, although that may not have been detected yet.

@@ -1,6 +1,6 @@
 // Decides at the edge whether to issue a pass in response to a client's request (pass-request.ts).
 
-import { concat, Reader } from '../base/bytes.ts'
+import { concat, Reader, utf8 } from '../base/bytes.ts'
 import { toBase64url } from '../base/encoding.ts'
 import { CONTEXTS } from '../crypto/contexts.ts'
 import { type Hash, SIZES, type Signatures } from '../crypto/suite.ts'
@@ -89,6 +89,8 @@ export interface PassTerms {
   readonly network: string
   /** Set if the request is part of a socket upgrade. Such a request can be used only once. */
   readonly socket?: Uint8Array | undefined
+  /** The caller's network address, if it is known. */
+  readonly address?: string | undefined
   /** A challenge with fewer bits counts as expired. The default is 0. */
   readonly bitsMin?: number
   /** Counts a pass that was issued without work. Returns false if the address has used up its free passes. */
@@ -103,7 +105,7 @@ export interface PassTerms {
 export async function decidePass(
   { hash, signatures, ring, spent }: PassIssuer,
   body: Uint8Array,
-  { origin, network, socket, bitsMin = 0, takeFree }: PassTerms,
+  { origin, network, socket, address, bitsMin = 0, takeFree }: PassTerms,
   nowMs: number,
 ): Promise<IssuedPass | AdmissionRefusal> {
   if (body.length !== PASS_REQUEST_BYTES) return 'malformed'
@@ -129,9 +131,11 @@ export async function decidePass(
     const binding = await proofOfWorkBinding(hash, audience, subject)
     if (!(await isValidProofOfWork(hash, challenge, binding, proofOfWork))) return 'wrong-proof-of-work'
   }
-  if (!spent.take(bytes, nowMs, triesMax)) return 'spent'
+  // Others may see a voucher. Attempts are therefore counted per address, and only its owner's signature uses up the voucher itself.
+  if (!spent.take(isVoucher ? concat([bytes, utf8(` ${address}`)]) : bytes, nowMs, triesMax)) return 'spent'
   const signed = concat([bytes, audience, socket ?? NO_SOCKET])
   if (!(await signatures.verify(publicKey, CONTEXTS.pass, signed, signature))) return 'wrong-signature'
+  if (isVoucher && !spent.take(bytes, nowMs, triesMax)) return 'spent'
   const expiresAtMs = Math.floor((nowMs + PASS_LIFETIME_MS) / 1_000) * 1_000
   return { pass: await mintPass(hash, ring.current, network, { subject, expiresAtMs }), expiresAtMs, subject }
 }

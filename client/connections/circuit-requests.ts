@@ -1,0 +1,34 @@
+// Signs and verifies requests for a circuit between two room members. A request passes through the relay that it names. Without the
+// signature, any relay could occupy the receiver with a forged request, and so make the relay that was really chosen appear to fail.
+
+import { endpointOf, keyOf } from '../../protocol/connections/frames.ts'
+import type { RoomCircuit } from '../../protocol/connections/relay-table.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import * as t from '../../protocol/core/base/codec.ts'
+import { SIZES } from '../../protocol/core/crypto/suite.ts'
+import { isKeyOf } from '../../protocol/core/identity/keys.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import type { FeatureHost } from '../core/index.ts'
+
+const CONTEXT = utf8('waypost/1 circuit request')
+const REQUEST = t.record({
+  number: t.u32,
+  publicKey: t.bytes(SIZES.signaturePublicKey),
+  signature: t.bytes(SIZES.signature),
+})
+
+export async function signRequest({ self }: FeatureHost, to: string, { relay, number }: RoomCircuit) {
+  const signature = await self.key.sign(CONTEXT, utf8(`${keyOf(self)} ${relay} ${to} ${number}`))
+  return t.encode(REQUEST, { number, publicKey: self.key.publicKey, signature })
+}
+
+/** Resolves to the number of the circuit, or to undefined unless the member `from` has requested it from us through this relay. */
+export async function verifyRequest(host: FeatureHost, from: string, relay: string, bytes: Uint8Array) {
+  const [request, { hash, signatures }] = [t.tryDecode(REQUEST, bytes), host.suite]
+  if (!request || !(await isKeyOf(hash, parsePeerId(endpointOf(from).id), request.publicKey)))
+    return undefined
+  const signed = utf8(`${from} ${relay} ${keyOf(host.self)} ${request.number}`)
+  return (await signatures.verify(request.publicKey, CONTEXT, signed, request.signature))
+    ? request.number
+    : undefined
+}
