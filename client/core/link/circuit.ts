@@ -20,7 +20,8 @@ export class Circuit implements Relay {
   readonly sentHello = undefined
   /** A circuit has no roster from the edge, so it reports no rights for either endpoint. */
   readonly machine = { roster: { access: new Map() } }
-  declare onStall: () => void
+  /** The link calls this while the circuit is confirmed. */
+  declare unanswered: () => void
   readonly #links: Links
   readonly #forward: Forward
   readonly #changed: (link: PeerLink) => void
@@ -73,7 +74,7 @@ export class Circuit implements Relay {
    * `onStall` is called when the link has resent something several times without getting it through.
    */
   confirm(onStall: () => void): void {
-    this.onStall = onStall
+    this.unanswered = onStall
     this.#link.confirmedCircuit = this
     this.#changed(this.#link)
   }

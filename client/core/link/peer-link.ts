@@ -198,9 +198,10 @@ export interface LinkSendOptions {
   readonly signal?: AbortSignal
 }
 
+// Fields that are assigned before they are read use `declare`, which keeps their declarations out of a page's first script.
 export class PeerLink implements Endpoint, ConnectableLink {
-  readonly id: PeerId
-  readonly connectionId: string
+  declare readonly id: PeerId
+  declare readonly connectionId: string
   readonly settings: PeerLinkSettings
   /** True once the application is in a room with the endpoint. Until then, only features use the link. */
   isVisible = false
@@ -211,13 +212,13 @@ export class PeerLink implements Endpoint, ConnectableLink {
   readonly #options: PeerLinkOptions
   readonly #listener: LinkListener
   /** True while the endpoint's id is known only from circuits, and has not been verified. */
-  isUnverified = false
+  declare isUnverified: boolean
   /** Maps each room that the endpoint is in to the path through that room, if one is available. */
   readonly #rooms = new Map<Relay, RelayPath | undefined>()
   readonly #link: LinkMachine
   readonly #runner: MachineRunner<LinkInput, LinkEffect>
   readonly #deliveries: Deliveries
-  readonly secure: SecureLink
+  declare readonly secure: SecureLink
   /** Undefined until a direct connection is wanted for the first time. */
   #negotiation: Negotiation | undefined
   #loading: Promise<void> | undefined
@@ -228,10 +229,10 @@ export class PeerLink implements Endpoint, ConnectableLink {
   /** True if the endpoint's latest departure from a room was not caused by a lost connection. */
   hasLeft = false
   /** The circuit through which the endpoint is known to answer, if there is one. */
-  declare confirmedCircuit: { onStall?: () => void } | undefined
+  declare confirmedCircuit: { unanswered(): void } | undefined
   datagramAtMs = 0
   /** Measures reliability and bandwidth. It is attached when the features load, so that its code is not in a page's first script. */
-  meter: { track(bytes: number, sending: Promise<LinkVia>): void; read(): LinkQuality } | undefined
+  declare meter: { track(bytes: number, sending: Promise<LinkVia>): void; read(): LinkQuality } | undefined
 
   constructor(options: PeerLinkOptions, listener: LinkListener) {
     this.id = options.endpoint.id
@@ -440,7 +441,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       case 'pathChanged':
         return this.#listener.pathChanged(this)
       case 'unanswered':
-        this.confirmedCircuit?.onStall?.()
+        this.confirmedCircuit?.unanswered()
         return this.secure.unanswered()
       case 'directSilent':
         // If we have lost our network, the sockets of our rooms are dead too, although that may not have been detected yet.
