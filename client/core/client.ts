@@ -297,7 +297,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
     if (link?.access?.userId && !options.isUnordered)
       limits.timeoutMs =
-        (await (await this.loadFeatures())?.extensions.checkRecipient?.(link.id, limits)) ?? limits.timeoutMs
+        (await (await this.loadFeatures())?.extensions.checkRecipient?.(link, limits)) ?? limits.timeoutMs
     return link?.send(options.isUnordered ? 'replies' : 'control', bytes, limits) ?? this.#unreachable(to)
   }
 

@@ -27,7 +27,7 @@ export interface Extensions extends DirectExtensions, SignOutHooks {
    * what is left of `timeoutMs`. Calls for one peer settle in order.
    */
   checkRecipient?(
-    peer: PeerId,
+    peer: Endpoint,
     limits: { timeoutMs: number; signal?: AbortSignal | undefined },
   ): Promise<number>
   /** Implements `room.addMedia`. Resolves to a function that stops sharing the stream. */

@@ -60,7 +60,7 @@ export function storeRemoval(storage: DurableObjectStorage, id: string, issuedAt
   storage.kv.put(REMOVALS_KEY, {
     ids: [...new Set([...ids, id])].slice(-REMOVED_MAX),
     tokensFromMs: Math.max(tokensFromMs, issuedAtMs),
-    atMs: isSelf ? atMs : Date.now(),
+    atMs: isSelf ? (atMs ?? 0) : Date.now(),
   })
   return slot
 }

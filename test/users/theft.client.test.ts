@@ -80,6 +80,20 @@ it.for(['the contact', 'the laptop', 'the thief'])(
   },
 )
 
+it("does not use a thief's session after the thief has signed itself out", async () => {
+  const [erinId, carolId] = [newUser('erin'), newUser('carol')]
+  const [erin, before] = [await open(erinId), await open(carolId)]
+  const laptopId = await deviceOf(before.waypost)
+  await before.waypost.close()
+  const thief = await openImpostor(carolId, 2, laptopId)
+  await thief.send('from the thief', erinId)
+  await expect.poll(() => erin.inbox).toEqual(['from the thief'])
+  await thief.waypost.signOut({ discardUnsent: true })
+  const laptop = await open(carolId)
+  await erin.send('after the sign-out', carolId)
+  await expect.poll(() => laptop.inbox).toEqual(['after the sign-out'])
+})
+
 it('does not use a session that the thief begins after the removal', async () => {
   const [erinId, carolId] = [newUser('erin'), newUser('carol')]
   const [erin, laptop, phone] = [await open(erinId), await open(carolId), await open(carolId, 2)]
@@ -173,6 +187,28 @@ it('sends no message to a removed device that is still in a room, whoever sends 
   await expect.poll(() => laptop.inbox).toEqual(['to the entry'])
 })
 
+it.for(['a removal', 'a replacement'])(
+  'sends nothing after %s to a thief who has joined with the stolen token and another key',
+  async (remedy) => {
+    const [bobId, name] = [newUser('bob'), newRoom()]
+    const [ada, laptop, phone] = [await open(newUser('ada')), await open(bobId), await open(bobId, 2)]
+    const thief = await openClient(edge.url, await stolenToken(bobId))
+    const guest = await openClient(edge.url, withAccess({ userId: newUser('eve') }))
+    thief.channel('dm').on('message', () => 'stolen')
+    const rooms = await Promise.all([ada.waypost, guest, thief].map((each) => each.join(name)))
+    await expect.poll(() => rooms.map(({ peers }) => peers.length)).toEqual([2, 2, 2])
+    const entry = rooms[0]?.peers.find(({ userId }) => userId === bobId) ?? ''
+    if (remedy === 'a removal') await removeDevice(laptop.waypost, await deviceOf(phone.waypost))
+    else await openUser(edge.url, bobId, 3, { version: 2, replace: { identity: true } })
+    const calls = [
+      ada.dm.send('to the entry', { to: entry }),
+      guest.channel('dm').send('from a guest', { to: { userId: bobId } }),
+      guest.channel('dm').request('a request', { to: { userId: bobId } }),
+    ]
+    expect(await Promise.all(calls.map(codeOf))).toEqual(Array(3).fill('peer-unreachable'))
+  },
+)
+
 it('leaves the prekeys and links of the other devices alone when one signs out', async () => {
   const [bobId, name] = [newUser('bob'), newRoom()]
   const [offline, laptop, phone] = [await open(bobId), await open(bobId, 2), await open(bobId, 3)]
@@ -188,4 +224,24 @@ it('leaves the prekeys and links of the other devices alone when one signs out',
   await expect.poll(() => room.peers.length).toBe(1)
   await Promise.all(['a', 'b'].map((text) => guest.channel('dm').send(text, { to: { userId: bobId } })))
   await expect.poll(() => laptop.inbox.filter((text) => text !== 'by mail')).toEqual(['a', 'b'])
+})
+
+it('does not make each message wait for an edge that has not answered the last check', async () => {
+  const [bobId, name] = [newUser('bob'), newRoom()]
+  const [bob, guest] = [await open(bobId), await openClient(edge.url, withAccess({}))]
+  const [room] = await Promise.all([guest.join(name), bob.waypost.join(name)])
+  await expect.poll(() => room.peers.length).toBe(1)
+  const { fetch: realFetch } = globalThis
+  let lookups = 0
+  vi.spyOn(globalThis, 'fetch').mockImplementation((url, init) => {
+    if (![`userId=${bobId}`, `${bob.waypost.id}/devices`].some((part) => String(url).includes(part)))
+      return realFetch(url, init)
+    lookups++
+    return new Promise(() => {})
+  })
+  await guest.channel('dm').send('a', { to: { userId: bobId } })
+  const now = performance.now.bind(performance)
+  vi.spyOn(performance, 'now').mockImplementation(() => now() + 1_500)
+  await guest.channel('dm').send('b', { to: { userId: bobId } })
+  expect(lookups).toBe(1)
 })

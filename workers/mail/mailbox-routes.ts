@@ -78,7 +78,7 @@ const DeviceList = s.object(
     isMailOnly: s.optional(
       s.described('A removed device may still be in rooms, so do not use links', s.flag),
     ),
-    removal: s.optional(s.described('Whether one device has removed another', s.oneOf(['recent', 'past']))),
+    removal: s.optional(s.described('Whether a device has ever been removed', s.oneOf(['recent', 'past']))),
     unreadable: s.described('The latest envelopes that a device could not decrypt', s.list(s.base64url)),
     first: s.described('The device that is used when a request does not name one', s.nullable(s.peerId)),
   },
@@ -203,8 +203,9 @@ async function listDevices(c: EdgeContext): Promise<Response> {
   }
   const sinceMs = Date.now() - leaseLifetimeMs(Infinity, c.get('settings').ACCESS_LEASE_MS) - MINUTE_MS
   const isMailOnly = c.get('access') && all.some(({ isRemoved, seenAtMs }) => isRemoved && seenAtMs > sinceMs)
-  const removal = removedAtMs && (c.get('access') && removedAtMs > sinceMs ? 'recent' : 'past')
-  return c.json({ ...body, isMailOnly: isMailOnly || removal === 'recent' || undefined, removal })
+  const isRecent = c.get('access') && (removedAtMs ?? 0) > sinceMs
+  const removal = removedAtMs === undefined ? undefined : isRecent ? 'recent' : 'past'
+  return c.json({ ...body, isMailOnly: isMailOnly || isRecent || undefined, removal })
 }
 
 const PUBLICATION_ERRORS: Readonly<Record<PrekeyDrop, HttpRefusal>> = {

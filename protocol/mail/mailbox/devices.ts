@@ -50,7 +50,7 @@ export interface Removals {
   readonly ids: readonly string[]
   /** A new device needs a token from this time or later. The Worker refuses older tokens too, but only after its cache has expired. */
   readonly tokensFromMs: number
-  /** When a device was last removed by another one. A device that signs out does not count. */
+  /** When a device was last removed by another one. It is 0 if devices have only signed themselves out. */
   readonly atMs?: number | undefined
 }
 
@@ -58,7 +58,7 @@ export interface Removals {
 export interface DeviceList {
   readonly devices: readonly string[]
   readonly isMailOnly?: boolean
-  /** Set if one device has ever removed another. It is `recent` while the removed device may still be in rooms. */
+  /** Set if a device has ever been removed or has signed out. It is `recent` while a device that another one removed may still be in rooms. */
   readonly removal?: 'recent' | 'past'
   /** The ids of the latest envelopes that a device could not decrypt. */
   readonly unreadable?: readonly string[]
