@@ -56,9 +56,10 @@ export function outcomeOf(before: Checkpoint, vertices: readonly Vertex[], apply
 function encodeData(map: Map<string, unknown>): Uint8Array | undefined {
   try {
     const data = encodeCbor([map], 'data')
-    return data.length <= DATA_BYTES_MAX ? data : undefined
+    // The encoder accepts a bigint one level deeper than the decoder does, and nobody could continue from an unreadable checkpoint.
+    return data.length <= DATA_BYTES_MAX && decodeCbor(data) ? data : undefined
   } catch {
-    // A hostile value can be nested so deeply that the data cannot be encoded. That must not halt the DAG, so it counts as too large.
+    // A hostile value can be nested so deeply that the data cannot be encoded or decoded. That must not halt the DAG, so it counts as too large.
     return undefined
   }
 }
