@@ -64,7 +64,7 @@ export const NUMBERS = {
   pingIntervalMs: PATH_PING_MS,
   /** Once this many messages are waiting for one peer, further messages of the application fail with `queue-full`. */
   queueMessagesMax: LINK_QUEUE_MESSAGES_MAX,
-  /** How long a room-wide message waits on the link to a slow member, who then gets `missed`. It always waits for the call's `timeoutMs`. */
+  /** How long a room-wide message waits on the link to a slow member, who then gets `missed`. The call's `timeoutMs` applies if longer. */
   messageTtlMs: LINK_TTL_MS,
   /** When messages queue up, each priority is served this many times as often as the next lower one. With 1, all get equal turns. */
   priorityRatio: 2,

@@ -1,6 +1,6 @@
 // Models the latency between nodes. By default, a seed places the nodes on a map fitted to PlanetLab measurements (round trips of 32 ms at
 // p10, 135 ms at p50 and 291 ms at p90), so results are the same on every machine. `measuredLatency` uses the raw measurements instead, if
-// their file is next to the project or named by WAYPOST_PLANETLAB (see README.md).
+// WAYPOST_PLANETLAB names their file (see README.md).
 
 import { existsSync, readFileSync } from 'node:fs'
 import type { Region } from '../../protocol/core/edge/regions.ts'
@@ -83,8 +83,7 @@ export function randomPosition(random: Random): Position {
   }
 }
 
-const MEASURED =
-  process.env.WAYPOST_PLANETLAB ?? new URL('../../../shared/data/planetlab-rtt-ms.csv', import.meta.url)
+const MEASURED = process.env.WAYPOST_PLANETLAB ?? ''
 
 /**
  * Returns the round trips between all pairs of PlanetLab hosts, or undefined if the file does not exist. The file holds either the published

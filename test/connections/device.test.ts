@@ -1,0 +1,20 @@
+// Tests which devices become light peers by themselves.
+
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { isRelayPeer } from '../../client/connections/device.ts'
+import { DEFAULTS } from '../../protocol/connections/settings.ts'
+
+const DESKTOP = { userAgent: 'Mozilla/5.0 (X11; Linux x86_64)' }
+
+it.each([
+  ['a visible desktop tab', DESKTOP, false, true],
+  ['a hidden tab', DESKTOP, true, false],
+  ['a phone', { userAgent: 'Mozilla/5.0 (iPhone) Mobile/15E148' }, false, false],
+  ['a device with a data saver', { ...DESKTOP, connection: { saveData: true } }, false, false],
+])('chooses the role of %s, unless `mode` overrides it', (_, navigator, hidden, forwards) => {
+  onTestFinished(() => void vi.unstubAllGlobals())
+  vi.stubGlobal('navigator', navigator)
+  vi.stubGlobal('document', { hidden })
+  const roles = (['auto', 'full', 'light'] as const).map((mode) => isRelayPeer({ ...DEFAULTS, mode }))
+  expect(roles).toEqual([forwards, true, false])
+})
