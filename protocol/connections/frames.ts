@@ -2,7 +2,8 @@
 
 import * as t from '../core/base/codec.ts'
 import { REGIONS } from '../core/edge/regions.ts'
-import { type PeerId, peerIdCodec } from '../core/identity/peer-id.ts'
+import type { PeerId } from '../core/identity/peer-id.ts'
+import { peerIdCodec } from '../core/identity/peer-id-codec.ts'
 import { SESSION_BYTES } from '../core/wire/frame-registry.ts'
 import { INTRODUCTIONS_MAX } from './limits.ts'
 

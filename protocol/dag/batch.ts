@@ -56,7 +56,7 @@ export function outcomeOf(before: Checkpoint, vertices: readonly Vertex[], apply
 function encodeData(map: Map<string, unknown>): Uint8Array | undefined {
   try {
     const data = encodeCbor([map], 'data')
-    // The encoder accepts a bigint one level deeper than the decoder does, and nobody could continue from an unreadable checkpoint.
+    // Nobody could continue from a checkpoint that cannot be decoded.
     return data.length <= DATA_BYTES_MAX && decodeCbor(data) ? data : undefined
   } catch {
     // A hostile value can be nested so deeply that the data cannot be encoded or decoded. That must not halt the DAG, so it counts as too large.

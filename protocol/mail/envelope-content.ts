@@ -2,7 +2,8 @@
 
 import { Writer } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
-import { type PeerId, peerIdCodec } from '../core/identity/peer-id.ts'
+import type { PeerId } from '../core/identity/peer-id.ts'
+import { peerIdCodec } from '../core/identity/peer-id-codec.ts'
 import { ACCESS_KEY_BYTES } from './limits.ts'
 
 export const MESSAGE_ID_BYTES = 16

@@ -5,7 +5,7 @@
 
 import * as t from '../core/base/codec.ts'
 import { SIZES } from '../core/crypto/suite.ts'
-import { peerIdCodec } from '../core/identity/peer-id.ts'
+import { peerIdCodec } from '../core/identity/peer-id-codec.ts'
 
 export const ADDRESS = t.record({
   id: peerIdCodec,

@@ -13,7 +13,7 @@ import * as t from '../core/base/codec.ts'
 import { toHex } from '../core/base/encoding.ts'
 import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
 import { SIZES } from '../core/crypto/suite.ts'
-import { peerIdCodec } from '../core/identity/peer-id.ts'
+import { peerIdCodec } from '../core/identity/peer-id-codec.ts'
 import { BODY_BYTES_MAX } from './limits.ts'
 
 export const SESSION_ID_BYTES = 8

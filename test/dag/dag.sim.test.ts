@@ -250,7 +250,6 @@ it('limits the bytes that a member can make another one upload', () => {
 
 it.each([
   ['nested too deeply', Array.from({ length: 200 }).reduce((inner) => [inner], 1)],
-  ['impossible to decode', Array.from({ length: 199 }).reduce((inner) => [inner], 1n)],
   ['too large', new Uint8Array(5e6)],
 ])('declines only the vertices of the author who makes the data %s', (_, poison) => {
   const { world, ada, bob, evil } = four()

@@ -244,9 +244,10 @@ function readValue(from: Reader, depth: number, head = from.u8()): unknown {
   if (type === TEXT) return readText(from, count)
   if (type === BYTES) return from.bytes(count).slice()
   if (type === OTHER && count >= 20 && count < 24) return SIMPLE[count - 20]
+  // A tag is not a level of nesting, because the encoder allows a bigint at any depth.
+  if (type === TAG) return readTagged(from, count, depth)
   if (depth === DEPTH_MAX || type === OTHER) throw new RangeError()
-  if (type === ARRAY) return readItems(from, count, depth)
-  return type === OBJECT ? readFields(from, count, depth) : readTagged(from, count, depth)
+  return type === ARRAY ? readItems(from, count, depth) : readFields(from, count, depth)
 }
 
 function readCount(from: Reader, head: number): number {
@@ -277,7 +278,7 @@ function readFields(from: Reader, count: number, depth: number): object {
 
 function readTagged(from: Reader, tag: number, depth: number): unknown {
   const head = from.u8()
-  if (tag === MAP && head >> 5 === OBJECT) {
+  if (tag === MAP && head >> 5 === OBJECT && depth < DEPTH_MAX) {
     const items = readItems(from, readCount(from, head) * 2, depth)
     const map = new Map<unknown, unknown>()
     for (let i = 0; i < items.length; i += 2) map.set(items[i], items[i + 1])

@@ -1,8 +1,6 @@
 // A peer id is the SHA-256 hash of the peer's public signing key. It takes 32 bytes on the wire. As text, it is the multibase base32
 // form of that multihash, which is how IPFS tools print it.
 
-import type { Codec } from '../base/basic-codecs.ts'
-
 declare const peerIdBrand: unique symbol
 /** A peer id in its text form. */
 export type PeerId = string & { readonly [peerIdBrand]: true }
@@ -15,12 +13,6 @@ const BASE32_ALPHABET = 'abcdefghijklmnopqrstuvwxyz234567'
  * each id has only one valid text form.
  */
 export const PEER_ID_FORM = /^bciq[a-p][a-z2-7]{50}[aiqy]$/
-
-/** A peer id as a field of a binary format. */
-export const peerIdCodec: Codec<PeerId> = {
-  write: (id, to) => to.bytes(parsePeerId(id)),
-  read: (from) => peerIdText(from.bytes(PEER_ID_BYTES)),
-}
 
 export function peerIdText(bytes: Uint8Array): PeerId {
   if (bytes.length !== PEER_ID_BYTES)

@@ -140,6 +140,11 @@ describe('unsupported values', () => {
       expect(() => arriving(nested(201, wrap))).toThrow(/nested more than 200 deep/)
     }
   })
+
+  it('decodes a bigint at the greatest depth at which it can be encoded', () => {
+    const value = Array.from({ length: 200 }).reduce((inner) => [inner], 1n)
+    expect(arriving(value)).toEqual(value)
+  })
 })
 
 describe('untrusted input', () => {
