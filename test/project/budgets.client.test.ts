@@ -65,11 +65,22 @@ describe('cost estimates for each kind of write', () => {
       () => expectPaid(attack),
     )
 
+  // Metrics are saved on timers, so their rows can be written during any later attack. They are therefore checked in the total.
+  it('cover, in total, the rows that the metrics add as well', async () => {
+    const { rowsWritten, rowsToday } = await used()
+    expect(rowsWritten).toBeLessThanOrEqual(rowsToday)
+  })
+
+  async function used() {
+    const { budget } = await healthOf(edge, { Authorization: `Bearer ${ADMIN_TOKEN}` })
+    const meters = await edge.meters()
+    const metricsRows = Object.entries(meters.by.rowsWritten)
+      .filter(([method]) => method.startsWith('ServiceObject#metrics.'))
+      .reduce((sum, [, rows]) => sum + rows, 0)
+    return { ...budget, ...meters, metricsRows }
+  }
+
   async function expectPaid(attack: Attack): Promise<void> {
-    const used = async () => ({
-      ...(await healthOf(edge, { Authorization: `Bearer ${ADMIN_TOKEN}` })).budget,
-      ...(await edge.meters()),
-    })
     // Shards and services create their tables once in the life of a deployment.
     await ATTACKS['lists of provider records'](edge.url)
     await attack(edge.url)
@@ -77,9 +88,9 @@ describe('cost estimates for each kind of write', () => {
     const url = edge.url
     for (let round = 0; round < 2; round++) expect(await attack(url)).toBe(true)
     const after = await used()
-    const growth = (meter: 'rowsToday' | 'rowsWritten' | 'bytesToday' | 'storedBytes') =>
+    const growth = (meter: 'rowsToday' | 'rowsWritten' | 'metricsRows' | 'bytesToday' | 'storedBytes') =>
       after[meter] - before[meter]
-    expect(growth('rowsWritten')).toBeLessThanOrEqual(growth('rowsToday'))
+    expect(growth('rowsWritten') - growth('metricsRows')).toBeLessThanOrEqual(growth('rowsToday'))
     expect(growth('storedBytes')).toBeLessThanOrEqual(1.5 * growth('bytesToday') + 65_536)
   }
 })
