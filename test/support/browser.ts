@@ -53,8 +53,10 @@ export interface BrowserOptions {
   readonly ownProcess?: boolean
 }
 
-async function startChromium(): Promise<Browser> {
-  return chromium.launch({
+const startChromium = async (): Promise<Browser> => chromium.launch(await launchOptions())
+
+async function launchOptions() {
+  return {
     executablePath: await browserPath(),
     args: [
       '--no-sandbox',
@@ -70,7 +72,7 @@ async function startChromium(): Promise<Browser> {
       // This flag enables the post-quantum algorithms in WebCrypto. Chromium 156 has them by default.
       '--enable-features=WebCryptoPQC',
     ],
-  })
+  }
 }
 
 export class TestBrowser {
@@ -101,6 +103,11 @@ export class TestBrowser {
     return this.#open(await this.#context())
   }
 
+  /** Opens a page in a separate Chromium with a profile on disk. All other pages are private windows, whose storage is in memory. */
+  async pageOnDisk(): Promise<Page> {
+    return this.#open(await this.#adopt(await chromium.launchPersistentContext('', await launchOptions())))
+  }
+
   /** Opens an empty page in a renderer process of its own. */
   async emptyPage(): Promise<Page> {
     return (await this.#context()).newPage()
@@ -116,7 +123,10 @@ export class TestBrowser {
   }
 
   async #context(): Promise<BrowserContext> {
-    const context = await this.#browser.newContext()
+    return this.#adopt(await this.#browser.newContext())
+  }
+
+  async #adopt(context: BrowserContext): Promise<BrowserContext> {
     this.#contexts.add(context)
     context.once('close', () => this.#contexts.delete(context))
     if (this.#options.webrtcBlocked) await context.addInitScript(blockWebrtc)

@@ -111,7 +111,7 @@ class IndexedDb implements Database {
     this.#database.close()
   }
 
-  /** Resolves to the result of the request when the transaction is complete and on disk. */
+  /** Resolves to the result of the request. A write resolves only when its transaction is complete and on disk. */
   #transact<Result>(
     mode: IDBTransactionMode,
     act: (store: IDBObjectStore) => IDBRequest<Result> | undefined,
@@ -121,7 +121,12 @@ class IndexedDb implements Database {
       transaction.onabort = () => reject(transaction.error)
       try {
         const request = act(transaction.objectStore(STORE))
-        transaction.oncomplete = () => resolve(request?.result as Result)
+        const done = () => resolve(request?.result as Result)
+        // Chromium completes a committed read before it has loaded values above 64 kB, so a read waits for its request instead.
+        if (mode === 'readonly' && request) {
+          request.onsuccess = done
+          request.onerror = () => reject(request.error)
+        } else transaction.oncomplete = done
         // Commit explicitly. Otherwise a page that closes before all requests have completed would write nothing, and a frozen page would
         // block other tabs.
         transaction.commit()

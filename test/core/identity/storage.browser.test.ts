@@ -80,6 +80,18 @@ describe('storage in IndexedDB', () => {
     }, name)
   })
 
+  it('reads values above 64 kB, which Chromium keeps in separate files', async () => {
+    const tab = await browser.pageOnDisk()
+    pages.push(tab)
+    await tab.evaluate(script)
+    await opens(tab)
+    expect(await commits(tab, { first: 1, second: 2 }, 300_000)).toBe('done')
+    await tab.reload()
+    await tab.evaluate(script)
+    await opens(tab)
+    for (let read = 0; read < 20; read++) expect(await lists(tab)).toEqual(['first', 'second'])
+  })
+
   it('survives a reload, and does not store keys or values in plaintext', async () => {
     const tab = await page()
     await opens(tab)
