@@ -7,11 +7,18 @@ const connections: RTCPeerConnection[] = []
 const messages: string[] = []
 let waypost: Waypost
 let room: Room
+let candidateDelayMs = 0
 
 globalThis.RTCPeerConnection = class extends RTCPeerConnection {
   constructor(configuration?: RTCConfiguration) {
     super(configuration)
     connections.push(this)
+  }
+
+  override async addIceCandidate(candidate?: RTCIceCandidateInit | null): Promise<void> {
+    if (candidateDelayMs === 0) return super.addIceCandidate(candidate)
+    // By then, the candidate may belong to an earlier restart or to a closed connection.
+    setTimeout(() => super.addIceCandidate(candidate).catch(() => {}), candidateDelayMs)
   }
 }
 
@@ -44,8 +51,13 @@ export const actions = {
       video.remove()
     })
   },
-  async share() {
-    room.addMedia(await navigator.mediaDevices.getUserMedia({ audio: true, video: true }))
+  async share(video: boolean | MediaTrackConstraints = true) {
+    room.addMedia(await navigator.mediaDevices.getUserMedia({ audio: true, video }))
+  },
+  restartIce: () => withMedia()[0]?.restartIce(),
+  /** Makes the peer's ICE candidates arrive later than its session descriptions and its connectivity checks. */
+  delayCandidates(delayMs: number) {
+    candidateDelayMs = delayMs
   },
   reportNetworkChange: () => window.dispatchEvent(new Event('online')),
   /** Returns the remote ICE username fragment of the first call. An ICE restart changes it. */

@@ -2,13 +2,14 @@
 
 import { execFileSync } from 'node:child_process'
 import { availableParallelism, loadavg } from 'node:os'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { behind } from '../nat/long-runs.ts'
 import { LAB_TURN } from '../nat/turn.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { FIREFOX, firefoxPage } from '../support/firefox.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import type { LongRun, LongRuns } from '../support/long-run.ts'
-import { asksForTurn, type Caller, callerIn, chatsBy, flowsTo, videoAt } from './caller.ts'
+import { asksForTurn, type Caller, callerIn, chatsBy, eventually, flowsTo, videoAt } from './caller.ts'
 import { callOnSlowLine, callWithoutTurn, callWithTurn } from './nat-calls.ts'
 
 /** Minimum frame rate at which video looks smooth. The fake camera produces 20 frames per second. */
@@ -68,6 +69,65 @@ const firefox: LongRun = {
   },
 }
 
+const CANDIDATE_DELAY_MS = 1_000
+const SMALL_VIDEO = { width: 160, height: 120, frameRate: 10 }
+
+/** Forces an ICE restart, and checks that audio and video still flow in both directions once the delayed candidates have arrived. */
+async function survivesRestart(pair: readonly Caller[], restarting: Caller): Promise<void> {
+  const before = await Promise.all(pair.map((caller) => caller('iceUser')))
+  await restarting('restartIce')
+  for (const [i, caller] of pair.entries())
+    await eventually('new ICE credentials', async () => (await caller('iceUser')) !== before[i])
+  // The old path carries media until the new one is chosen, so an earlier measurement would prove nothing.
+  await sleep(2 * CANDIDATE_DELAY_MS)
+  await Promise.all(pair.map((caller) => flowsTo(caller)))
+}
+
+/**
+ * Restarts ICE in calls between Firefox and Chromium, from each side in turn. The browser that starts a call is its controlling ICE agent,
+ * so there is one call for each. Chromium always gets its candidates late, which is what used to stall calls (decision 60). In every
+ * second pair of restarts, Firefox does too.
+ */
+const restarts: LongRun = {
+  size: 20,
+  async run(size, { print }) {
+    const { stack, edge, browser } = await start()
+    const faults: string[] = []
+    const counts: Record<string, number> = {}
+    try {
+      const Firefox = await callerIn(stack.adopt(await firefoxPage(browser.url), (page) => page.close()))
+      const Chromium = await callerIn(await browser.page())
+      for (const [name, first, second] of [
+        ['Chromium', Chromium, Firefox],
+        ['Firefox', Firefox, Chromium],
+      ] as const) {
+        const pair = [first, second]
+        for (const caller of pair) await caller('join', edge.url, `restarts-${name}`)
+        await first('share', SMALL_VIDEO)
+        await flowsTo(second)
+        await second('share', SMALL_VIDEO)
+        await flowsTo(first)
+        await Chromium('delayCandidates', CANDIDATE_DELAY_MS)
+        let survived = 0
+        try {
+          for (; survived < size; survived++) {
+            await Firefox('delayCandidates', survived % 4 < 2 ? 0 : CANDIDATE_DELAY_MS / 2)
+            await survivesRestart(pair, survived % 2 === 0 ? first : second)
+          }
+        } catch (error) {
+          faults.push(`the call that ${name} started stalled at restart ${survived + 1}: ${error}`)
+        }
+        print(`${name} started the call, which survived ${survived} of ${size} restarts`)
+        counts[`survived, ${name} first`] = survived
+        for (const caller of pair) await caller('delayCandidates', 0).then(() => caller('leave'))
+      }
+      return { faults, counts }
+    } finally {
+      await stack.disposeAsync()
+    }
+  },
+}
+
 /** Adds participants until the video becomes jerky. All participants run on the same machine. */
 const people: LongRun = {
   size: 6,
@@ -103,5 +163,6 @@ export const runs: LongRuns = {
   turn: behind(['ada=symmetric', 'bob=port-restricted'], callWithTurn, LAB_TURN),
   line: behind(['ada=full-cone', 'bob=full-cone', 'eve=full-cone'], callOnSlowLine),
   firefox,
+  restarts,
   people,
 }
