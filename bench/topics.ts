@@ -5,7 +5,7 @@ import type { Subtle } from '../protocol/core/crypto/subtle-crypto.ts'
 import { nativeSignatures } from '../protocol/core/crypto/webcrypto.ts'
 import { identityFromSeed } from '../protocol/core/identity/keys.ts'
 import { FRAME, KEEP_ALIVE_PING, WIRE_VERSION } from '../protocol/core/wire/frame-registry.ts'
-import { type SigningSession, TopicSignatures } from '../protocol/topics/crypto/signatures.ts'
+import { nativeEd25519, type SigningSession, TopicSignatures } from '../protocol/topics/crypto/signatures.ts'
 import { encodeFrames, type TopicFrame } from '../protocol/topics/frames.ts'
 import { PUBLISHER_KEY_LIFETIME_MS, TOPIC_PING_MS } from '../protocol/topics/limits.ts'
 import { messageHeader } from '../protocol/topics/message.ts'
@@ -46,7 +46,11 @@ async function makePublisherKey(): Promise<SigningSession> {
   const subtle = crypto.subtle as unknown as Subtle
   const suite = { hash, signatures: nativeSignatures(subtle) }
   const { id: bytes, key } = await identityFromSeed(suite, randomBytes(32))
-  const signatures = new TopicSignatures(subtle, suite, { network: 'default', name: 'news', tag: '' })
+  const signatures = new TopicSignatures(nativeEd25519(subtle), suite, {
+    network: 'default',
+    name: 'news',
+    tag: '',
+  })
   // Use an older key, so that the relay does not broadcast it.
   return signatures.makePublisherKey(
     { bytes, key },

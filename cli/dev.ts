@@ -123,7 +123,8 @@ function print(edge: string, page: Omit<Page, 'close'> | undefined): void {
       : [
           `your app   ${page.url}   Open it in two tabs.`,
           ...page.elsewhere.map(
-            (url) => `           ${url}   On other devices. Browsers allow no camera there without HTTPS.`,
+            (url) =>
+              `           ${url}   On other devices. Without HTTPS, identities, passwords and the camera do not work there.`,
           ),
           `dashboard  ${page.url}edge/`,
           admin,

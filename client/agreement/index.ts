@@ -5,7 +5,6 @@ import { NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { roomPasswordKey } from '../../protocol/core/crypto/room-password.ts'
-import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { configure } from '../connections/index.ts'
 import {
   accessOf,
@@ -18,6 +17,7 @@ import {
   openSuite,
   type Room,
   type RoomAccess,
+  subtleFor,
   type Waypost,
 } from '../core/index.ts'
 import { accesses } from './access.ts'
@@ -130,7 +130,7 @@ function checkId(what: string, id: unknown): void {
 }
 
 async function tagOf({ suite, network }: FeatureHost, room: string, password: string): Promise<string> {
-  const key = await roomPasswordKey(crypto.subtle as unknown as Subtle, password, network, room)
+  const key = await roomPasswordKey(subtleFor('agreement passwords'), password, network, room)
   return passwordTag(suite.hash, key)
 }
 

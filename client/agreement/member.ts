@@ -44,6 +44,8 @@ export interface MemberOwner {
   isThisDevice(device: string): Promise<boolean>
   /** A task failed, most likely a storage write. The member has stopped voting. */
   failed(cause: unknown): void
+  /** The browser has taken the voting lock away, so another tab may have voted since. */
+  lostLock(): void
 }
 
 /** The stored form of a `VotingRecord`. `voted` and `lock` are empty if the record has none. */
@@ -67,20 +69,27 @@ export class Member {
   #queue: Promise<unknown> = Promise.resolve()
   #alarm: Alarm | undefined
   #unlock: (() => void) | undefined
+  /** Fails once another tab has taken over the voting. A vote is stored before it is sent, so a stale tab cannot contradict that tab. */
+  #commitRecord: Storage['commit']
   #isClosed = false
 
   constructor(host: FeatureHost, founding: Vertex, owner: MemberOwner) {
     this.#host = host
     this.#owner = owner
     this.#storage = storageBelow(host.storage, `${founding.id}/`)
+    this.#commitRecord = this.#storage.commit
     this.machine = new MemberMachine(host.self.id, new Ledger(founding), Math.random)
     this.signers = this.machine.ledger.epoch
     this.#enqueue(() => this.#beginDecision().then(() => this.#loadDecisions()))
     // Tabs with the same identity share a key, so only the tab that holds this lock may vote.
-    this.#storage.lock('voting').then((unlock) => {
+    this.#storage.lock('voting', { onLost: owner.lostLock }).then((unlock) => {
       if (this.#isClosed) return unlock()
       this.#unlock = unlock
-      this.#enqueue(() => this.#loadDecisions().then(() => this.#restore()))
+      this.#enqueue(async () => {
+        this.#commitRecord = await this.#storage.fence('voting', owner.lostLock)
+        await this.#loadDecisions()
+        await this.#restore()
+      })
     }, owner.failed)
   }
 
@@ -222,7 +231,7 @@ export class Member {
 
   #saveRecord({ number, round, voted = '', lock }: VotingRecord): Promise<void> {
     const record = { number, round, voted, lock: lock === undefined ? NO_BYTES : encodeMessage(lock) }
-    return this.#storage.commit(new Map([['record', t.encode(RECORD, record)]]))
+    return this.#commitRecord(new Map([['record', t.encode(RECORD, record)]]))
   }
 
   async #loadRecord(): Promise<VotingRecord> {

@@ -27,6 +27,7 @@ import {
   type FeatureHost,
   type FeatureSocket,
   type Handle,
+  lockLostError,
   type OpenHandle,
   type Resource,
   type Waypost,
@@ -249,6 +250,7 @@ export class OpenAgreement {
       },
       report: (report) => !this.#isClosed && this.#report(member, proposals, report),
       isThisDevice: (device) => isThisDevice(this.#scope.waypost, device),
+      lostLock: () => void this.#resource.end(lockLostError()),
       failed: (cause) =>
         void this.#resource.end(new WaypostError('storage-failed', 'a vote could not be stored', { cause })),
     })

@@ -1,21 +1,20 @@
 // Decides whether this device should relay messages for other peers. By default, phones, hidden tabs and devices in data saver mode do not.
 
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
+import { isServer } from '../core/index.ts'
 
 interface Device {
   readonly userAgent: string
   readonly connection?: { readonly saveData?: boolean }
 }
 
-/** Returns true outside a browser page, for example in Node. */
-export const isServer = () => typeof document === 'undefined'
-
 /**
  * Returns true if this client should forward messages for others. In `auto` mode, phones, devices in data saver mode and hidden tabs do
- * not.
+ * not. Neither do Web Workers and native apps, which cannot tell whether the user is present.
  */
 export function isRelayPeer({ mode }: ConnectionSettings): boolean {
   if (mode !== 'auto' || isServer()) return mode !== 'light'
+  if (typeof document === 'undefined' || document.hidden) return false
   const { userAgent, connection } = navigator as Device
-  return !document.hidden && connection?.saveData !== true && !/Mobi|Android/.test(userAgent)
+  return connection?.saveData !== true && !/Mobi|Android/.test(userAgent)
 }

@@ -15,12 +15,13 @@ import {
   type Alarm,
   type Endpoint,
   type FeatureHost,
+  isServer,
   nowMs,
   oncePerMicrotask,
   type SelectiveRoom,
   setAlarm,
 } from '../core/index.ts'
-import { isRelayPeer, isServer } from './device.ts'
+import { isRelayPeer } from './device.ts'
 
 type Traits = Pick<Member, 'isRelayPeer' | 'isReachable' | 'isServer' | 'placement'>
 

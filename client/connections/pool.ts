@@ -9,9 +9,15 @@ import {
   type ManagerInput,
 } from '../../protocol/connections/manager/machine.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
-import { type Endpoint, type FeatureHost, MachineRunner, nowMs, oncePerMicrotask } from '../core/index.ts'
+import {
+  type Endpoint,
+  type FeatureHost,
+  isServer,
+  MachineRunner,
+  nowMs,
+  oncePerMicrotask,
+} from '../core/index.ts'
 import type { Circuits } from './circuits.ts'
-import { isServer } from './device.ts'
 import type { Traffic } from './traffic.ts'
 import type { Holder, HolderListener } from './types.ts'
 

@@ -291,6 +291,7 @@ export interface Room<Presence extends object = Fields> extends Handle {
    * Shares a media stream with one peer or with the whole room, including peers who join later. Returns a function that stops sharing. The
    * stream's tracks keep running after that.
    *
+   * @throws {WaypostError} `unsupported` if the platform has no WebRTC.
    * @example
    * const stopSharing = room.addMedia(await navigator.mediaDevices.getUserMedia({ audio: true, video: true }))
    */

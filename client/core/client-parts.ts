@@ -42,11 +42,15 @@ export async function openParts(
   signal?: AbortSignal,
 ): Promise<ClientParts> {
   const isPersistent = choice !== undefined
-  const suite = await openSuite()
+  // Most browsers have to download cryptography in JavaScript. Loading both at once saves them a round trip.
+  const [suite, manager] = await Promise.all([
+    openSuite(),
+    isPersistent && import('./identity/identity-manager.ts'),
+  ])
   const isNode = (globalThis as { process?: { getBuiltinModule?: unknown } }).process?.getBuiltinModule
   const nodeSockets = isNode ? await import('./edge/node-web-socket.ts') : undefined
-  const opened = isPersistent
-    ? await (await import('./identity/identity-manager.ts')).openPersistentIdentity(choice, signal)
+  const opened = manager
+    ? await manager.openPersistentIdentity(choice as IdentityChoice, signal)
     : await newIdentity(suite)
   const client = { ...options, ...opened, suite, isPersistent, failures: new Failures() }
   return { ...client, edges: new Edges(urls, { ...client, nodeSockets }) }

@@ -72,6 +72,7 @@ export { compress, decompress } from './base/deflate.ts'
 export { loadFailed } from './base/lazy-code.ts'
 export { Listeners } from './base/listeners.ts'
 export { checkChoice, checkDuration, checkOptions, refuseUnknown } from './base/options.ts'
+export { isServer, lockLostError, subtleFor } from './base/platform.ts'
 export { addressOf, belongsTo, contactOf } from './base/types.ts'
 export { within } from './base/within.ts'
 export { Channels } from './channels/channels.ts'
@@ -91,7 +92,7 @@ export {
   type DirectPath,
   type DirectPathListener,
 } from './webrtc/direct-path.ts'
-export { withCurrentRole } from './webrtc/dtls-role.ts'
+export { withCurrentRole, withLowHostPriority } from './webrtc/ice-restarts.ts'
 export type { IceServers } from './webrtc/ice-servers.ts'
 export { type NatObservation, observeNat } from './webrtc/node-stun.ts'
 

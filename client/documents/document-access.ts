@@ -3,11 +3,10 @@
 
 import { concat, utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
-import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { deriveDocumentKey, memberKeys, passwordSeed } from '../../protocol/documents/crypto/keys.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
-import { type FeatureHost, type Identity, loadFailed } from '../core/index.ts'
+import { type FeatureHost, type Identity, loadFailed, subtleFor } from '../core/index.ts'
 import type { DocumentAccess } from './membership.ts'
 
 const MARK = '#waypost='
@@ -78,7 +77,7 @@ export async function seedOfPassword(host: FeatureHost, name: string, password: 
   const key = `passwords/${toBase64url(await suite.hash.sha256(utf8(JSON.stringify([name, password]))))}`
   const stored = await storage.get(key)
   if (stored !== undefined) return stored
-  const seed = await passwordSeed(crypto.subtle as unknown as Subtle, network, name, password)
+  const seed = await passwordSeed(subtleFor('document passwords'), network, name, password)
   storage.commit(new Map([[key, seed]])).catch(host.reportFailure('caching the key of a password'))
   return seed
 }

@@ -183,7 +183,7 @@ export class Election {
     document.addEventListener('freeze', () => this.#resign(), until)
     document.addEventListener('resume', resume, until)
     // A page that is being unloaded rather than cached keeps the lock, so that its final commits succeed.
-    addEventListener('pagehide', ({ persisted }) => persisted && this.#resign(), until)
-    addEventListener('pageshow', resume, until)
+    globalThis.addEventListener?.('pagehide', ({ persisted }) => persisted && this.#resign(), until)
+    globalThis.addEventListener?.('pageshow', resume, until)
   }
 }

@@ -5,7 +5,13 @@
 // negotiation").
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
-import { type Endpoint, type FeatureHost, type RoomAccess, withCurrentRole } from '../core/index.ts'
+import {
+  type Endpoint,
+  type FeatureHost,
+  type RoomAccess,
+  withCurrentRole,
+  withLowHostPriority,
+} from '../core/index.ts'
 
 /** The total video bitrate for all receivers of a stream. Most internet connections can upload at twice this rate. */
 const VIDEO_BITS_PER_SECOND = 3_000_000
@@ -168,7 +174,8 @@ export class Call {
   }
 
   #signal(signal: Signal): void {
-    this.#host.send(this.#endpoint, utf8(JSON.stringify(signal))).catch(() => {}) // `linkReturned` repeats a pending offer.
+    const bytes = utf8(withLowHostPriority(JSON.stringify(signal)))
+    this.#host.send(this.#endpoint, bytes).catch(() => {}) // `linkReturned` repeats a pending offer.
   }
 
   receive(bytes: Uint8Array): void {
@@ -226,8 +233,6 @@ export class Call {
   /** Restarts ICE to find a new path, unless the call is still connected. */
   reconnect(): void {
     this.#do(async (pc) => {
-      // Do not restart ICE on a working path. After such a restart, Firefox ESR 153 sometimes received nothing more from Chromium
-      // (2026-12-25).
       if (pc.connectionState === 'connected') return
       pc.setConfiguration(await this.#host.links.rtcConfiguration())
       pc.restartIce()

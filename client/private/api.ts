@@ -15,7 +15,7 @@ import type {
 export interface PrivateRoutesOptions extends CallOptions {
   /**
    * Whether to also act as a hop and forward other users' cells. With `true`, the edge chooses the layer.
-   * Default: true in Node, false in browsers.
+   * Default: true in Node, Bun and Deno, and false elsewhere.
    */
   readonly hop?: boolean | 'entry' | 'middle' | 'delivery'
   /**

@@ -11,7 +11,7 @@ import { hopsIn, LAYERS, type Layer } from '../../protocol/private/directory.ts'
 import type { RouteFrame } from '../../protocol/private/frames.ts'
 import { type HopEffect, type HopInput, HopMachine } from '../../protocol/private/hop/machine.ts'
 import { HOP_USERS_MAX, OLD_KEY_TICKS, POLL_TICKS } from '../../protocol/private/limits.ts'
-import { MachineRunner } from '../core/index.ts'
+import { isServer, MachineRunner } from '../core/index.ts'
 import { type RoutesContext, secureRandom } from './context.ts'
 import { requestEdge } from './directory.ts'
 
@@ -97,7 +97,7 @@ export class RunningHop {
       new HopMachine({
         layer,
         tickMs: directory.tickMs,
-        usersMax: typeof document === 'undefined' ? HOP_USERS_MAX.server : HOP_USERS_MAX.browser,
+        usersMax: isServer() ? HOP_USERS_MAX.server : HOP_USERS_MAX.browser,
         random: secureRandom,
         layerOf: (peer) => directory.hops.find(({ id }) => id === peer)?.layer,
         listDigest: (tick) => directory.digestAt(tick),

@@ -21,6 +21,8 @@ import {
   type Endpoint,
   type HandleEvents,
   hostOf,
+  isServer,
+  lockLostError,
   openHandle,
   type Resource,
   type Waypost,
@@ -211,12 +213,7 @@ export async function openPrivateRoutes(
   options: PrivateRoutesOptions = {},
 ): Promise<PrivateRoutes> {
   checkOptions('openPrivateRoutes', options, ['hop', 'trustedHops', 'shareAddress', 'timeoutMs', 'signal'])
-  const {
-    hop = typeof document === 'undefined',
-    trustedHops = [],
-    timeoutMs = OPEN_TIMEOUT_MS,
-    signal,
-  } = options
+  const { hop = isServer(), trustedHops = [], timeoutMs = OPEN_TIMEOUT_MS, signal } = options
   if (typeof hop !== 'boolean') checkChoice('openPrivateRoutes: hop', hop, LAYERS)
   if (!Array.isArray(trustedHops))
     throw new TypeError('openPrivateRoutes: trustedHops must be an array of peer ids')
@@ -230,7 +227,7 @@ export async function openPrivateRoutes(
       new WaypostError('timeout', 'this identity already has private routes open in another tab', {
         hint: 'Close them there first.',
       })
-    const unlock = await host.storage.lock('tab')
+    const unlock = await host.storage.lock('tab', { onLost: () => void resource.end(lockLostError()) })
     if (closed.aborted) unlock()
     closed.throwIfAborted()
     resource.onEnd = unlock

@@ -8,7 +8,13 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
-import { type SigningSession, TopicSignatures, userOf } from '../../protocol/topics/crypto/signatures.ts'
+import {
+  type Ed25519,
+  nativeEd25519,
+  type SigningSession,
+  TopicSignatures,
+  userOf,
+} from '../../protocol/topics/crypto/signatures.ts'
 import type { Verdict } from '../../protocol/topics/gossip/types.ts'
 import {
   BODY_BYTES_MAX,
@@ -23,7 +29,14 @@ import {
   partsOf,
   type TopicMessage,
 } from '../../protocol/topics/message.ts'
-import { type Contact, compress, decompress, type FeatureHost, type Schema } from '../core/index.ts'
+import {
+  type Contact,
+  compress,
+  decompress,
+  type FeatureHost,
+  loadFailed,
+  type Schema,
+} from '../core/index.ts'
 
 /** A publisher key is replaced this long before it expires. */
 const RENEWAL_MS = 60_000
@@ -31,6 +44,17 @@ const RENEWAL_MS = 60_000
 export interface Checked {
   readonly verdict: Verdict
   readonly value?: unknown
+}
+
+/** Resolves to the platform's Ed25519 if that works, and otherwise loads an implementation in JavaScript. */
+export async function openEd25519(): Promise<Ed25519> {
+  const native = nativeEd25519(crypto.subtle as unknown as Subtle)
+  try {
+    await native.signingKey(new Uint8Array(SIZES.signatureSeed).fill(1))
+    return native
+  } catch {
+    return (await import('../../protocol/topics/crypto/pure-ed25519.ts').catch(loadFailed)).pureEd25519
+  }
 }
 
 export class TopicCodec {
@@ -47,12 +71,18 @@ export class TopicCodec {
   #key: SigningSession | undefined
   #lastTimeMs = 0
 
-  constructor(host: FeatureHost, name: string, cipher: TopicCipher, schema: Schema<unknown> | undefined) {
+  constructor(
+    host: FeatureHost,
+    name: string,
+    cipher: TopicCipher,
+    ed25519: Ed25519,
+    schema: Schema<unknown> | undefined,
+  ) {
     this.#host = host
     this.#cipher = cipher
     this.#schema = schema
     const topic = { network: host.network, name, tag: cipher.tag }
-    this.#signatures = new TopicSignatures(crypto.subtle as unknown as Subtle, host.suite, topic)
+    this.#signatures = new TopicSignatures(ed25519, host.suite, topic)
   }
 
   /** The session id that our own messages carry. */
@@ -128,11 +158,10 @@ export class TopicCodec {
     if (this.#key !== undefined && !wasAhead && nowMs < this.#key.publisherKey.expiresAtMs - RENEWAL_MS)
       return this.#key
     const { self, suite } = this.#host
-    this.#key = await this.#signatures.makePublisherKey(
-      self,
-      suite.random(SIZES.signatureSeed),
-      nowMs + PUBLISHER_KEY_LIFETIME_MS,
-    )
+    // WebKitGTK refuses a seed that begins with a zero byte (2026-12, https://webkit.org/b/307095).
+    const seed = suite.random(SIZES.signatureSeed)
+    seed[0] ||= 1
+    this.#key = await this.#signatures.makePublisherKey(self, seed, nowMs + PUBLISHER_KEY_LIFETIME_MS)
     this.#lastTimeMs = 0
     return this.#key
   }

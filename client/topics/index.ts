@@ -1,11 +1,11 @@
 // `waypost/topics`: publish and subscribe, for any number of peers.
 
 import { isReservedName, isRoomName, NAME_LENGTH_MAX } from '../../protocol/core/base/names.ts'
-import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { PUBLIC, topicCipher } from '../../protocol/topics/crypto/password.ts'
 import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
-import { checkOptions, type Handle, hostOf, openHandle, type Waypost } from '../core/index.ts'
+import { checkOptions, type Handle, hostOf, openHandle, subtleFor, type Waypost } from '../core/index.ts'
 import type { Topic, TopicEvents, TopicOptions } from './api.ts'
+import { openEd25519 } from './codec.ts'
 import { Subscription } from './subscription.ts'
 
 export type { GossipSettings } from '../../protocol/topics/gossip/limits.ts'
@@ -17,7 +17,7 @@ export type { Topic, TopicEvents, TopicMessageInfo, TopicOptions, TopicSendOptio
  * Each call returns a separate handle. The subscription ends when all handles are closed.
  *
  * @throws {WaypostError} `edge-unreachable` if the relay has not answered within `timeoutMs` (default: 30 s), and `not-allowed` if
- * the token does not cover this topic.
+ * the token does not cover this topic. On a page that is served over plain HTTP, a `password` is `unsupported`.
  * @example
  * const news = await openTopic<string>(waypost, 'news')
  * news.on('message', (text) => console.log(text))
@@ -32,9 +32,10 @@ export async function openTopic<Message = unknown>(
   const { password, schema = null, gossip, compress } = options
   const host = hostOf(waypost, 'topics')
   const { network, suite } = host
-  const subtle = crypto.subtle as unknown as Subtle
   const cipher =
-    password === undefined ? Promise.resolve(PUBLIC) : topicCipher(subtle, suite, { network, name, password })
+    password === undefined
+      ? Promise.resolve(PUBLIC)
+      : topicCipher(subtleFor('topic passwords'), suite, { network, name, password })
   return openHandle<TopicEvents<unknown>, Subscription, Omit<Topic, keyof Handle>>(host, {
     title: `the topic '${name}'`,
     key: cipher.then(({ tag }) => `${tag}/${name}`),
@@ -42,9 +43,9 @@ export async function openTopic<Message = unknown>(
     limits: options,
     settings: { schema, compress, gossip: gossip && JSON.stringify({ ...GOSSIP_DEFAULTS, ...gossip }) },
     create: async (resource) => {
-      const found = await cipher
+      const [found, ed25519] = await Promise.all([cipher, openEd25519()])
       resource.closed.throwIfAborted()
-      return new Subscription(waypost, name, found, options, resource).opened
+      return new Subscription(waypost, name, found, ed25519, options, resource).opened
     },
     api: (subscription, handle) => subscription.apiOf(handle),
   }) as Promise<Topic<Message>>

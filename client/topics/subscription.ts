@@ -3,6 +3,7 @@
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
+import type { Ed25519 } from '../../protocol/topics/crypto/signatures.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
 import { Gossip } from '../../protocol/topics/gossip/machine.ts'
@@ -173,6 +174,7 @@ export class Subscription {
     waypost: Waypost,
     name: string,
     cipher: TopicCipher,
+    ed25519: Ed25519,
     options: TopicOptions<unknown>,
     resource: Resource<Events>,
   ) {
@@ -182,7 +184,7 @@ export class Subscription {
     this.#resource = resource
     // Unlike `resource.closed`, this signal waits until the last messages have been sent.
     const closing = new AbortController()
-    this.#codec = new TopicCodec(host, name, cipher, options.schema)
+    this.#codec = new TopicCodec(host, name, cipher, ed25519, options.schema)
     this.#relay = new RelaySocket(host, name, cipher.tag, {
       received: (frames) => this.#fromRelay(frames),
       answered: (pingedAtMs) => this.#runner.dispatch({ kind: 'pong', pingedAtMs }),

@@ -16,7 +16,7 @@ import {
   relayObjectName,
   type TopicAddress,
 } from '../../protocol/topics/address.ts'
-import { relayKeys, TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
+import { nativeEd25519, relayKeys, TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import {
   PEER_BATCH_MAX,
@@ -155,7 +155,7 @@ export class TopicRelay extends SocketObject<Settings> {
       subscribers: [...this.sockets.all],
       stored,
     })
-    this.#signatures = new TopicSignatures(subtle, suite, topic)
+    this.#signatures = new TopicSignatures(nativeEd25519(subtle), suite, topic)
     this.#reporter = node === ROOT ? new TopicReporter(env, topic) : undefined
   }
 

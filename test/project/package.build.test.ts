@@ -17,8 +17,8 @@ const DEPENDENCIES = Object.keys(readJson('package.json').dependencies).sort()
 const { peerDependencies, optionalDependencies } = readJson('package.json')
 const PEERS = Object.keys({ ...peerDependencies, ...optionalDependencies })
 
-/** Transitive dependencies that our code does not import: elliptic curves for the hybrid algorithms, and protobuf for UnixFS. */
-const BROUGHT = ['@noble/curves', 'protons-runtime', 'uint8-varint', 'uint8arraylist', 'uint8arrays']
+/** Transitive dependencies that our code does not import: protobuf for UnixFS. */
+const BROUGHT = ['protons-runtime', 'uint8-varint', 'uint8arraylist', 'uint8arrays']
 
 function packageOf(specifier: string): string {
   return specifier

@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { type Access, createToken } from '../../client/token.ts'
-import { TopicCodec } from '../../client/topics/codec.ts'
+import { openEd25519, TopicCodec } from '../../client/topics/codec.ts'
 import { RelaySocket } from '../../client/topics/subscription.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
@@ -35,7 +35,7 @@ async function attacker(name: string, access: Access) {
   onTestFinished(() => relay.close())
   relay.socket.start()
   await expect.poll(() => frames[0]?.kind).toBe('welcome')
-  const codec = new TopicCodec(host, name, PUBLIC, undefined)
+  const codec = new TopicCodec(host, name, PUBLIC, await openEd25519(), undefined)
   const signed = await codec.sign(
     encodeCbor(['spam'], 'message'),
     { priority: 'normal', isReliable: true },

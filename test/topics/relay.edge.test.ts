@@ -7,7 +7,7 @@ import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
 import { identityFromSeed } from '../../protocol/core/identity/keys.ts'
 import { relayObjectName } from '../../protocol/topics/address.ts'
-import { TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
+import { nativeEd25519, TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { PUBLISHER_KEY_LIFETIME_MS } from '../../protocol/topics/limits.ts'
 import { messageHeader } from '../../protocol/topics/message.ts'
@@ -49,7 +49,7 @@ it('creates regional objects that still forward messages and publisher keys afte
   await expect.poll(() => moved.map(({ got }) => got.closed)).toEqual(Array(8).fill('edge-busy'))
 
   const { id: bytes, key } = await identityFromSeed(suite, newPeer())
-  const signatures = new TopicSignatures(subtle, suite, topic)
+  const signatures = new TopicSignatures(nativeEd25519(subtle), suite, topic)
   const { publisherKey, sign } = await signatures.makePublisherKey(
     { bytes, key },
     newPeer(),
@@ -78,7 +78,7 @@ it('creates regional objects that still forward messages and publisher keys afte
 it('keeps the replay log through hibernation, even if the socket whose attachment stores the log closes in the meantime', async () => {
   const topic = { network: 'default', name: 'quiet', tag: '' }
   const { id: bytes, key } = await identityFromSeed(suite, newPeer())
-  const signatures = new TopicSignatures(subtle, suite, topic)
+  const signatures = new TopicSignatures(nativeEd25519(subtle), suite, topic)
   const { publisherKey, sign } = await signatures.makePublisherKey(
     { bytes, key },
     newPeer(),
@@ -115,7 +115,7 @@ it.each([
   const topic = { network: 'default', name: crypto.randomUUID(), tag: '' }
   const { TOPIC_RELAYS } = env as unknown as { TOPIC_RELAYS: DurableObjectNamespace }
   const hibernate = () => evictDurableObject(TOPIC_RELAYS.getByName(relayObjectName(topic, '')))
-  const signatures = new TopicSignatures(subtle, suite, topic)
+  const signatures = new TopicSignatures(nativeEd25519(subtle), suite, topic)
   const publisher = async () => {
     const { id: bytes, key } = await identityFromSeed(suite, newPeer())
     const made = await signatures.makePublisherKey(

@@ -8,7 +8,7 @@ import { utf8, Writer } from '../../protocol/core/base/bytes.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
 import { identityFromSeed } from '../../protocol/core/identity/keys.ts'
-import { relayKeys, TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
+import { nativeEd25519, relayKeys, TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { messageHeader, parseMessage, parsePublisherKey, timeOf } from '../../protocol/topics/message.ts'
 import { START_TIME_MS } from '../sim/simulator.ts'
@@ -62,7 +62,7 @@ it("reads a message's time correctly when its 32-bit timestamp wraps around", ()
 })
 
 it('rejects a modified publisher key, message or endorsement, and a key that was signed for another topic', async () => {
-  const signatures = new TopicSignatures(subtle, suite, TOPIC)
+  const signatures = new TopicSignatures(nativeEd25519(subtle), suite, TOPIC)
   const { id: bytes, key } = await identityFromSeed(suite, seed(1))
   const { publisherKey, sign } = await signatures.makePublisherKey({ bytes, key }, seed(2), START_TIME_MS)
   const flags = { priority: 'normal', isReliable: true, isCompressed: false } as const
@@ -83,7 +83,9 @@ it('rejects a modified publisher key, message or endorsement, and a key that was
       signatures.isEndorsed(parsePublisherKey(flipped(endorsed.bytes, at)), edgeKey.publicKey),
     ),
     signatures.isEndorsed(publisherKey, edgeKey.publicKey),
-    new TopicSignatures(subtle, suite, { ...TOPIC, name: 'other' }).isPublisherKey(publisherKey),
+    new TopicSignatures(nativeEd25519(subtle), suite, { ...TOPIC, name: 'other' }).isPublisherKey(
+      publisherKey,
+    ),
   ]
   expect(await Promise.all(invalid)).not.toContain(true)
 })

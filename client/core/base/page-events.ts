@@ -2,21 +2,20 @@
 
 import { watchClock } from './clock.ts'
 
-/** Returns a function that stops watching. Node has no network change events, so only wake-ups are reported there. */
+/**
+ * Returns a function that stops watching. Each source of events is optional, because no global implies the others: React Native has a
+ * `window` without events, and a Web Worker has events but no `document`. In Node, only wake-ups are reported.
+ */
 export function watchNetwork(changed: () => void): () => void {
   const stopWatchingClock = watchClock(changed)
-  if (typeof window === 'undefined') return stopWatchingClock
-  const visible = () => {
-    if (!document.hidden) changed()
-  }
-  const { connection } = navigator as Navigator & { connection?: EventTarget }
+  const { document, navigator } = globalThis as Partial<Window & { navigator: { connection?: EventTarget } }>
   const watching = new AbortController()
   const until = { signal: watching.signal }
-  window.addEventListener('online', changed, until)
-  window.addEventListener('pageshow', changed, until)
-  document.addEventListener('resume', changed, until)
-  document.addEventListener('visibilitychange', visible, until)
-  connection?.addEventListener('change', changed, until)
+  globalThis.addEventListener?.('online', changed, until)
+  globalThis.addEventListener?.('pageshow', changed, until)
+  document?.addEventListener('resume', changed, until)
+  document?.addEventListener('visibilitychange', () => document.hidden || changed(), until)
+  navigator?.connection?.addEventListener('change', changed, until)
   return () => {
     watching.abort()
     stopWatchingClock()
@@ -25,7 +24,6 @@ export function watchNetwork(changed: () => void): () => void {
 
 /** Calls `hidden` when the page is closed, or put into the back/forward cache. Returns a function that stops watching. */
 export function watchPageHide(hidden: () => void): () => void {
-  if (typeof window === 'undefined') return () => {}
-  window.addEventListener('pagehide', hidden)
-  return () => window.removeEventListener('pagehide', hidden)
+  globalThis.addEventListener?.('pagehide', hidden)
+  return () => globalThis.removeEventListener?.('pagehide', hidden)
 }

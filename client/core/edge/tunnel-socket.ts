@@ -76,8 +76,9 @@ export class TunnelSocket {
       const stopWatching = watchPageHide(() => this.#sayGoodbye())
       // When a page navigates away, Chromium aborts its requests shortly before `pagehide`. The edge has not noticed the abort by then, so
       // we keep listening for `pagehide` a little longer in order to send a close event.
-      if (typeof window !== 'undefined')
-        this.#ended.signal.addEventListener('abort', () => setTimeout(stopWatching, FLUSH_TIMEOUT_MS))
+      this.#ended.signal.addEventListener('abort', () =>
+        typeof document === 'undefined' ? stopWatching() : setTimeout(stopWatching, FLUSH_TIMEOUT_MS),
+      )
     } else {
       const { message } = event
       this.onmessage?.({ data: typeof message === 'string' ? message : message.buffer } as MessageEvent)

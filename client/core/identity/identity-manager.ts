@@ -5,7 +5,7 @@ import { type IdentityCode, WaypostError } from '../../../protocol/core/base/err
 import { identityError } from '../../../protocol/core/base/identity-errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
-import type { Subtle, SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
+import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { FEATURE_KEY_LABEL, identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
 import { type BackupProblem, makeBackup, openBackup } from '../../../protocol/core/identity/storage/backup.ts'
@@ -23,6 +23,7 @@ import {
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import type { Identities, IdentitySecret, PersistentIdentity, SignOutOptions } from '../api.ts'
 import { checkOptions } from '../base/options.ts'
+import { subtleFor } from '../base/platform.ts'
 import type { IdentityChoice } from '../base/types.ts'
 import { withDeviceSession } from './device-session.ts'
 import { type Database, type Device, encryptedStorage, type StoredIdentity } from './encrypted-storage.ts'
@@ -400,14 +401,12 @@ async function deviceFor(
   directory: string | undefined,
 ): Promise<{ device: Device; cryptography: StorageCrypto }> {
   checkDirectory('identities', directory)
-  const subtle = (globalThis.crypto as Crypto | undefined)?.subtle as unknown as Subtle | undefined
-  if (subtle === undefined)
-    throw new WaypostError('unsupported', 'identities need crypto.subtle, which this page lacks', {
-      hint: 'Serve the page over HTTPS, or from localhost.',
-    })
+  const subtle = subtleFor('identities')
   const isBrowser = typeof indexedDB !== 'undefined'
   if (isBrowser && directory !== undefined)
     throw new TypeError('identities: a browser has no directories; leave out the directory')
+  if (isBrowser && !('databases' in indexedDB && globalThis.navigator?.locks))
+    throw new WaypostError('unsupported', 'identities need indexedDB.databases and navigator.locks')
   const device = isBrowser ? browserDevice : nodeDevice(subtle, directory)
   if (device === undefined) throw new WaypostError('unsupported', 'identities need IndexedDB or Node')
   return { device, cryptography: { subtle, suite: await openSuite() } }

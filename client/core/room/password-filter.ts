@@ -7,14 +7,12 @@
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import {
   PASSWORD_NONCE_BYTES,
   PASSWORD_SIGNAL,
   passwordProof,
   roomPasswordKey,
 } from '../../../protocol/core/crypto/room-password.ts'
-import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { LINK_OVERHEAD_BYTES } from '../../../protocol/core/link/limits.ts'
 import {
   CHALLENGE_RETRY_MAX_MS,
@@ -28,6 +26,7 @@ import type { BroadcastReport } from '../../../protocol/core/room/client/machine
 import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
 import { nowMs } from '../base/clock.ts'
+import { subtleFor } from '../base/platform.ts'
 import type { BroadcastOwner } from './broadcasts.ts'
 import { type RoomConnection, type RoomListener, wrongPasswordError } from './room-connection.ts'
 
@@ -60,11 +59,7 @@ export async function joinWithPassword(room: ProtectedRoom, owner: BroadcastOwne
   const { password, connection } = room
   if (typeof password !== 'string' || password === '')
     throw new TypeError('join: password must be a non-empty string')
-  const subtle = crypto.subtle as unknown as Subtle | undefined
-  if (subtle === undefined)
-    throw new WaypostError('unsupported', 'room passwords need WebCrypto', {
-      hint: 'Serve the page over HTTPS.',
-    })
+  const subtle = subtleFor('room passwords')
   const key = await roomPasswordKey(subtle, password, connection.network, connection.name)
   if (connection.machine.state === 'ended') return
   connection.listener = new PasswordFilter(room, owner, key)

@@ -152,6 +152,8 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
       addMedia: (stream, options = {}) => {
         handle.signal.throwIfAborted()
         checkOptions('addMedia', options, ['to'])
+        if (typeof RTCPeerConnection !== 'function')
+          throw new WaypostError('unsupported', 'this runtime has no RTCPeerConnection')
         const { to } = options
         const sharing = this.#client
           .loadFeatures()

@@ -13,7 +13,7 @@ import {
 import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/machine.ts'
 import { bothEnds } from '../base/path.ts'
 import { type Connector, DATA_CHANNELS, type DirectPath, type DirectPathListener } from './direct-path.ts'
-import { withCurrentRole } from './dtls-role.ts'
+import { withCurrentRole, withLowHostPriority } from './ice-restarts.ts'
 import type { IceServers } from './ice-servers.ts'
 
 const NAMES = Object.keys(DATA_CHANNELS) as ChannelName[]
@@ -49,7 +49,11 @@ class WebRtcPath implements DirectPath {
     })
     this.#unfollow = servers.follow(() => this.#renewed())
     this.#pc.onicecandidate = ({ candidate }) => {
-      this.#input({ kind: 'candidate', connection: id, candidate: candidate?.candidate ?? '' })
+      this.#input({
+        kind: 'candidate',
+        connection: id,
+        candidate: withLowHostPriority(candidate?.candidate ?? ''),
+      })
     }
     this.#pc.onconnectionstatechange = () => this.#stateChanged()
     this.#channels = {
@@ -196,7 +200,8 @@ class WebRtcPath implements DirectPath {
 
   #described(as: 'offer' | 'answer', round: number): void {
     const { sdp } = this.#pc.localDescription ?? {}
-    if (sdp !== undefined) this.#input({ kind: 'described', connection: this.id, as, round, sdp })
+    if (sdp !== undefined)
+      this.#input({ kind: 'described', connection: this.id, as, round, sdp: withLowHostPriority(sdp) })
   }
 
   #stateChanged(): void {

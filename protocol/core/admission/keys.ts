@@ -77,7 +77,9 @@ export async function keyRing(hash: Hash, settings: PassSecrets): Promise<KeyRin
 export function requiredSecret(name: string, text: string | undefined): Uint8Array {
   const secret = optionalSecret(name, text)
   if (secret === undefined)
-    throw new RangeError(`${name} is not set: \`npx wrangler secret put ${name}\` sets it`)
+    throw new RangeError(
+      `${name} is not set: \`npx wrangler secret put ${name}\` sets it for a deployment. On your own machine, use \`npx waypost dev\` or put it into .dev.vars`,
+    )
   return secret
 }
 

@@ -5,7 +5,7 @@ import { concat } from '../base/bytes.ts'
 import { fromBase64url } from '../base/encoding.ts'
 import { combineKem, expandKemSeed, type Lattice } from './noble.ts'
 import type { Subtle } from './subtle-crypto.ts'
-import { CryptoError, type Kem, SIZES } from './suite.ts'
+import { CryptoError, type Kem, SIZES, type Suite } from './suite.ts'
 import { rawPublicKey } from './webcrypto.ts'
 
 const LATTICE_PUBLIC = 1184
@@ -33,7 +33,7 @@ export function nativeLattice(subtle: Subtle): Lattice {
   }
 }
 
-export function mixedKem(subtle: Subtle, mlkem: Lattice): Kem {
+export function mixedKem(subtle: Subtle, mlkem: Lattice, random: Suite['random']): Kem {
   return {
     keyPair: async (seed) => {
       const seeds = expandKemSeed(seed)
@@ -55,9 +55,9 @@ export function mixedKem(subtle: Subtle, mlkem: Lattice): Kem {
       const theirs = publicKey.subarray(LATTICE_PUBLIC)
       try {
         const { ciphertext, secret } = await mlkem.encapsulate(publicKey.subarray(0, LATTICE_PUBLIC))
-        const ephemeral = await subtle.generateKey('X25519', false, ['deriveBits'])
-        const ours = new Uint8Array((await subtle.exportKey('raw', ephemeral.publicKey)) as ArrayBuffer)
-        const agreed = await agree(subtle, ephemeral.privateKey, theirs)
+        // In WebKitGTK, `generateKey` fails whenever it draws one of the keys that `curveKey` avoids.
+        const { key, publicKey: ours } = await curveKey(subtle, random(CURVE_BYTES))
+        const agreed = await agree(subtle, key, theirs)
         if (agreed === undefined) return undefined
         return {
           ciphertext: concat([ciphertext, ours]),

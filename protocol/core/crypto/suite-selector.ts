@@ -4,7 +4,7 @@
 import { mixedKem, nativeLattice } from './hybrid-kem.ts'
 import { nobleLattice, pureAead, pureHash, pureKem, pureSignatures } from './noble.ts'
 import type { Subtle } from './subtle-crypto.ts'
-import type { Backend, Kem, Suite } from './suite.ts'
+import type { Backend, Kem, Signatures, Suite } from './suite.ts'
 import { nativeAead, nativeHash, nativeKem, nativeSignatures } from './webcrypto.ts'
 
 export interface SuiteOptions {
@@ -20,12 +20,15 @@ interface Chosen<Part> {
 /** Any 32 bytes are a valid key for each algorithm. */
 const PROBE = /* @__PURE__ */ new Uint8Array(32)
 
+/** Creating a key is not enough, because Deno 2.9 has ML-DSA but refuses to sign with a context. */
+const signProbe = async (signatures: Signatures) => (await signatures.signingKey(PROBE)).sign(PROBE, PROBE)
+
 export async function chooseSuite({ subtle, random }: SuiteOptions): Promise<Suite> {
   // Probe all algorithms in parallel, because the platform runs them on several threads.
   const [hash, aead, signatures, kem] = await Promise.all([
     choose(subtle, nativeHash, async () => {}, pureHash),
     choose(subtle, nativeAead, (aead) => aead.key(PROBE), pureAead),
-    choose(subtle, nativeSignatures, (signatures) => signatures.signingKey(PROBE), pureSignatures(random)),
+    choose(subtle, nativeSignatures, signProbe, pureSignatures(random)),
     chooseKem(subtle, random),
   ])
   return {
@@ -69,7 +72,7 @@ async function chooseKem(subtle: Subtle | undefined, random: SuiteOptions['rando
   const part = await tryPlatform(subtle, nativeKem, makeKey)
   if (part !== undefined) return { part, backend: 'native' }
   const mixed =
-    (await tryPlatform(subtle, (subtle) => mixedKem(subtle, nativeLattice(subtle)), makeKey)) ??
-    (await tryPlatform(subtle, (subtle) => mixedKem(subtle, nobleLattice(random)), makeKey))
+    (await tryPlatform(subtle, (subtle) => mixedKem(subtle, nativeLattice(subtle), random), makeKey)) ??
+    (await tryPlatform(subtle, (subtle) => mixedKem(subtle, nobleLattice(random), random), makeKey))
   return mixed === undefined ? { part: pureKem(random), backend: 'pure' } : { part: mixed, backend: 'mixed' }
 }

@@ -14,7 +14,9 @@ import { type Aead, checkSize, type Hash, type Kem, SIZES, type Signatures, type
 export async function nativeSuite(subtle: Subtle, random: Suite['random']): Promise<Suite> {
   const [aead, kem, signatures] = [nativeAead(subtle), nativeKem(subtle), nativeSignatures(subtle)]
   const probe = new Uint8Array(32) // Any 32 bytes are a valid key for each algorithm.
-  await Promise.all([aead.key(probe), kem.keyPair(probe), signatures.signingKey(probe)])
+  // Creating a key is not enough for signatures, because Deno 2.9 has ML-DSA but refuses to sign with a context.
+  const signing = signatures.signingKey(probe).then((key) => key.sign(probe, probe))
+  await Promise.all([aead.key(probe), kem.keyPair(probe), signing])
   const status = { hash: 'native', aead: 'native', kem: 'native', signature: 'native' } as const
   return { hash: nativeHash(subtle), aead, kem, signatures, random, status }
 }

@@ -37,7 +37,7 @@ export async function relayKeys(
     hash.hmac(secret, utf8(`waypost/1 topic ${purpose}${JSON.stringify([network, name, tag, ...about])}`))
   const group = async (index: number) => toHex((await derive('group', index)).subarray(0, GROUP_BYTES))
   return {
-    edgeKey: await ed25519Key(subtle, await derive('edge key')),
+    edgeKey: await nativeEd25519(subtle).signingKey(await derive('edge key')),
     async groupsOf(peer, count) {
       const draw = new Reader(await derive('draw', peer))
       const home = draw.u32() % count
@@ -61,14 +61,29 @@ export interface SigningSession {
   sign(header: Uint8Array, body: Uint8Array): Promise<TopicMessage>
 }
 
-export async function ed25519Key(subtle: Subtle, seed: Uint8Array): Promise<Ed25519Key> {
-  const key = await subtle.importKey('pkcs8', concat([fromHex(PKCS8_PREFIX), seed]), 'Ed25519', true, [
-    'sign',
-  ])
-  const { x } = (await subtle.exportKey('jwk', key)) as { readonly x: string }
+export interface Ed25519 {
+  signingKey(seed: Uint8Array): Promise<Ed25519Key>
+  /** May reject if the key or the signature is malformed. */
+  verify(publicKey: Uint8Array, signature: Uint8Array, signed: Uint8Array): Promise<boolean>
+}
+
+export function nativeEd25519(subtle: Subtle): Ed25519 {
+  const imported = new WeakMap<Uint8Array, Promise<SubtleKey>>()
   return {
-    publicKey: fromBase64url(x) as Uint8Array,
-    sign: async (bytes) => new Uint8Array(await subtle.sign('Ed25519', key, bytes)),
+    async signingKey(seed) {
+      const pkcs8 = concat([fromHex(PKCS8_PREFIX), seed])
+      const key = await subtle.importKey('pkcs8', pkcs8, 'Ed25519', true, ['sign'])
+      const { x } = (await subtle.exportKey('jwk', key)) as { readonly x: string }
+      return {
+        publicKey: fromBase64url(x) as Uint8Array,
+        sign: async (bytes) => new Uint8Array(await subtle.sign('Ed25519', key, bytes)),
+      }
+    },
+    async verify(publicKey, signature, signed) {
+      const key = imported.get(publicKey) ?? subtle.importKey('raw', publicKey, 'Ed25519', false, ['verify'])
+      imported.set(publicKey, key)
+      return subtle.verify('Ed25519', await key, signature, signed)
+    },
   }
 }
 
@@ -78,14 +93,13 @@ export function userOf({ bytes }: PublisherKey): string {
 }
 
 export class TopicSignatures {
-  readonly #subtle: Subtle
+  readonly #ed25519: Ed25519
   readonly #suite: Pick<Suite, 'hash' | 'signatures'>
   /** Identifies the topic. The signature on each publisher key covers this value, so that the key is valid for this topic only. */
   readonly #scope: Uint8Array
-  readonly #imported = new WeakMap<Uint8Array, Promise<SubtleKey>>()
 
-  constructor(subtle: Subtle, suite: Pick<Suite, 'hash' | 'signatures'>, topic: TopicAddress) {
-    this.#subtle = subtle
+  constructor(ed25519: Ed25519, suite: Pick<Suite, 'hash' | 'signatures'>, topic: TopicAddress) {
+    this.#ed25519 = ed25519
     this.#suite = suite
     this.#scope = utf8(JSON.stringify([topic.network, topic.name, topic.tag]))
   }
@@ -96,7 +110,7 @@ export class TopicSignatures {
     seed: Uint8Array,
     expiresAtMs: number,
   ): Promise<SigningSession> {
-    const key = await ed25519Key(this.#subtle, seed)
+    const key = await this.#ed25519.signingKey(seed)
     const fields = new Writer().bytes(identity.bytes).u64(expiresAtMs).bytes(key.publicKey).done()
     const claim = concat([await this.#sessionOf(fields), fields])
     const signature = await identity.key.sign(PUBLISHER_KEY_CONTEXT, concat([this.#scope, claim]))
@@ -144,12 +158,8 @@ export class TopicSignatures {
     return (await this.#suite.hash.sha256(fields)).subarray(0, SESSION_ID_BYTES)
   }
 
-  /** Resolves to false for any invalid key or signature, including those for which WebCrypto throws. */
-  async #verify(publicKey: Uint8Array, signature: Uint8Array, signed: Uint8Array): Promise<boolean> {
-    const subtle = this.#subtle
-    const key =
-      this.#imported.get(publicKey) ?? subtle.importKey('raw', publicKey, 'Ed25519', false, ['verify'])
-    this.#imported.set(publicKey, key)
-    return key.then((imported) => subtle.verify('Ed25519', imported, signature, signed)).catch(() => false)
+  /** Resolves to false for any invalid key or signature, including those for which the implementation throws. */
+  #verify(publicKey: Uint8Array, signature: Uint8Array, signed: Uint8Array): Promise<boolean> {
+    return this.#ed25519.verify(publicKey, signature, signed).catch(() => false)
   }
 }

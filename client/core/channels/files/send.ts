@@ -15,6 +15,7 @@ import { nowMs, TIMER_MAX_MS } from '../../base/clock.ts'
 import { report } from '../../base/listeners.ts'
 import { checkDuration, checkOptions } from '../../base/options.ts'
 import { contactOf, type Endpoint } from '../../base/types.ts'
+import { openSuite } from '../../identity/identity.ts'
 import { type PeerStream, TIMED_OUT } from '../../streams/stream.ts'
 import { tryDecodeCbor } from '../messages.ts'
 import { begin, checkSignal, endpointOf, type Owner } from '../transfers.ts'
@@ -212,8 +213,7 @@ async function readOffset(stream: PeerStream, size: number): Promise<number> {
 
 /** Hashes the whole file, because a name, a size and a date do not prove that two files are the same. WebCrypto cannot hash a stream. */
 async function hashOf(file: Blob, signal: AbortSignal | undefined): Promise<string> {
-  const sha256 = async (bytes: Uint8Array<ArrayBuffer>) =>
-    new Uint8Array(await crypto.subtle.digest('SHA-256', bytes))
+  const { sha256 } = (await openSuite()).hash
   const hashes: Uint8Array[] = []
   for (let at = 0; at < file.size; at += PART_BYTES) {
     checkSignal(signal)

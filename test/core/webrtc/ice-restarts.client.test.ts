@@ -1,7 +1,7 @@
 // Tests the DTLS role in a renegotiation offer.
 
 import { expect, it } from 'vitest'
-import { withCurrentRole } from '../../../client/core/webrtc/dtls-role.ts'
+import { withCurrentRole } from '../../../client/core/webrtc/ice-restarts.ts'
 
 const sdp = (role: string) => `v=0\r\nm=audio\r\na=setup:${role}\r\nm=video\r\na=setup:${role}\r\n`
 

@@ -1,0 +1,28 @@
+// What features need to know about the platform: which kind of device it is, and what it lacks. docs/browsers.md lists the requirements.
+
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
+
+/**
+ * Returns true in Node, Bun and Deno. The absence of a page is not enough, because Web Workers and React Native run on users' own devices.
+ */
+export function isServer(): boolean {
+  const { process } = globalThis as { process?: { versions?: { node?: string } } }
+  return typeof document === 'undefined' && process?.versions?.node !== undefined
+}
+
+/** Returns WebCrypto, or throws `unsupported`. `what` is the plural subject of the error message, such as 'room passwords'. */
+export function subtleFor(what: string): Subtle {
+  const subtle = globalThis.crypto?.subtle as unknown as Subtle | undefined
+  if (subtle !== undefined) return subtle
+  throw new WaypostError('unsupported', `${what} need crypto.subtle, which is missing here`, {
+    hint: 'Browsers provide it only to pages that are served over HTTPS, or from localhost.',
+  })
+}
+
+/** The error for a handle whose lock was taken away. Another tab may have changed its stored state since. */
+export function lockLostError(): WaypostError {
+  const problem =
+    'the browser suspended this page, and released the lock that keeps other tabs away from its data'
+  return new WaypostError('closed', problem, { hint: 'Open it again.' })
+}
