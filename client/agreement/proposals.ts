@@ -242,7 +242,9 @@ export class Proposals {
     const count = `${tally.no.length} of ${machine.ledger.epoch.members.length} members`
     const error =
       code === 'rejected'
-        ? new WaypostError(code, `the proposal for '${vertex.key}' was rejected by ${count}`)
+        ? new WaypostError(code, `the proposal for '${vertex.key}' was rejected by ${count}`, {
+            hint: 'See `tally`.',
+          })
         : new WaypostError(code, `the vote on '${vertex.key}' did not finish in time${silent}`, {
             hint: TIMEOUT_HINT,
           })

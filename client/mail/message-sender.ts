@@ -101,10 +101,14 @@ interface Sending {
   mailError?: WaypostError
 }
 
-const FAILURES: Readonly<Record<OutboxFailure, readonly [ErrorCode, string]>> = {
+const FAILURES: Readonly<Record<OutboxFailure, readonly [ErrorCode, string, { hint: string }?]>> = {
   timeout: ['timeout', 'the message expired (`ttlMs`) before the peer or its mailbox could be reached'],
   'no-mailbox': ['peer-unreachable', 'the peer is in no room with this client, and has no mailbox'],
-  full: ['mailbox-full', "the peer's mailbox is full for messages of this priority"],
+  full: [
+    'mailbox-full',
+    "the peer's mailbox is full for messages of this priority",
+    { hint: 'Try again after the peer has come online and read its mail.' },
+  ],
   quota: ['quota', 'the edge cannot store the message, because a quota is used up'],
   refused: ['not-allowed', "the peer's mailbox refuses messages from this client"],
   broken: ['storage-failed', 'the message could not be stored on this device'],
@@ -265,11 +269,11 @@ export class MessageSender {
   /** Returns false if this client did not send the message. */
   fail(id: string, to: PeerId, why: OutboxFailure, cause: unknown): boolean {
     const isOurs = this.#sending.get(id)?.flow !== undefined
-    const [code, message] = FAILURES[why]
+    const [code, message, advice] = FAILURES[why]
     // An unread message, even one from an earlier run, keeps newer messages off the link. Now that it has failed, they can proceed.
     for (const flow of [...this.#flows.values()])
       if (!isOurs && flow.to === to && flow.unread.delete(id)) this.#advance(flow)
-    const options = cause === undefined ? {} : { cause }
+    const options = { ...advice, ...(cause !== undefined && { cause }) }
     this.#mailFailed(
       id,
       cause instanceof WaypostError ? cause : new WaypostError(code, `${message} (${to})`, options),

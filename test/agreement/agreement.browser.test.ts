@@ -3,7 +3,7 @@
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import type { Agreement } from '../../client/agreement/index.ts'
 import type { Room, Waypost } from '../../client/index.ts'
-import { TestBrowser } from '../support/browser.ts'
+import { losesLock, TestBrowser } from '../support/browser.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { verdictOn } from './signed-history.ts'
 
@@ -15,7 +15,7 @@ let edge: LocalEdge
 let browser: TestBrowser
 beforeAll(async () => {
   ;[edge, browser] = await Promise.all([
-    LocalEdge.start({ vars: { AGREEMENT_ROOMS: 'club, board' } }),
+    LocalEdge.start({ vars: { AGREEMENT_ROOMS: 'club, board, cached' } }),
     TestBrowser.launch(),
   ])
 })
@@ -125,4 +125,19 @@ it('decides over direct links while the edge is down, and uploads the decision e
   for (const page of pages) await page.reload()
   await open(second, 'alone')
   expect(await second.evaluate(() => voter.agreement.get('plan')?.value)).toBe('carry on')
+})
+
+it('closes an agreement whose voting lock is lost, and votes again once it is reopened', async () => {
+  const page = await browser.page()
+  const room = await page.evaluateHandle(
+    async (url) => (await sdk.connect(url, { identity: 'ada' })).join('cached'),
+    edge.url,
+  )
+  const agreement = await room.evaluateHandle((room) => sdk.openAgreement(room))
+  await agreement.evaluate(async (agreement) => void (await agreement.propose('before', 1)))
+  await losesLock(page, 'voting')
+  await expect
+    .poll(() => agreement.evaluate(({ state, error }) => `${state}: ${error?.message}`))
+    .toMatch(/^closed: .* lock/)
+  await room.evaluate(async (room) => void (await (await sdk.openAgreement(room)).propose('after', 2)))
 })

@@ -18,3 +18,11 @@ it.each([
   const roles = (['auto', 'full', 'light'] as const).map((mode) => isRelayPeer({ ...DEFAULTS, mode }))
   expect(roles).toEqual([forwards, true, false])
 })
+
+it('does not take a Web Worker or a native app for a server', () => {
+  expect(isRelayPeer({ ...DEFAULTS, mode: 'auto' })).toBe(true)
+  vi.stubGlobal('process', { env: {} })
+  const forwards = isRelayPeer({ ...DEFAULTS, mode: 'auto' })
+  vi.unstubAllGlobals()
+  expect(forwards).toBe(false)
+})

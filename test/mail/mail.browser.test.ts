@@ -164,6 +164,13 @@ describe('mail while the leading tab is suspended', () => {
       const resume = await pauses(page)
       return () => resume().then(() => page.evaluate(() => document.dispatchEvent(new Event('resume'))))
     },
+    'in the back/forward cache': async (page) => {
+      const dispatch = (type: string) =>
+        page.evaluate((type) => dispatchEvent(new PageTransitionEvent(type, { persisted: true })), type)
+      await dispatch('pagehide')
+      const resume = await pauses(page)
+      return () => resume().then(() => dispatch('pageshow'))
+    },
     'stopped without any event': pauses,
   }
 

@@ -15,6 +15,16 @@ globalThis.RTCPeerConnection = class extends RTCPeerConnection {
     connections.push(this)
   }
 
+  /** A description can contain the first candidates. They are also signalled separately, so removing them here only makes them late. */
+  override async setRemoteDescription({ type, sdp = '' }: RTCSessionDescriptionInit): Promise<void> {
+    if (candidateDelayMs === 0) return super.setRemoteDescription({ type, sdp })
+    await new Promise((resolve) => setTimeout(resolve, candidateDelayMs / 4))
+    return super.setRemoteDescription({
+      type,
+      sdp: sdp.replace(/^a=(candidate:|end-of-candidates).*\r\n/gm, ''),
+    })
+  }
+
   override async addIceCandidate(candidate?: RTCIceCandidateInit | null): Promise<void> {
     if (candidateDelayMs === 0) return super.addIceCandidate(candidate)
     // By then, the candidate may belong to an earlier restart or to a closed connection.
@@ -55,7 +65,7 @@ export const actions = {
     room.addMedia(await navigator.mediaDevices.getUserMedia({ audio: true, video }))
   },
   restartIce: () => withMedia()[0]?.restartIce(),
-  /** Makes the peer's ICE candidates arrive later than its session descriptions and its connectivity checks. */
+  /** Makes the peer's ICE candidates arrive after its session descriptions, and those after its connectivity checks. */
   delayCandidates(delayMs: number) {
     candidateDelayMs = delayMs
   },

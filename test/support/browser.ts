@@ -53,6 +53,9 @@ export interface BrowserOptions {
   readonly ownProcess?: boolean
 }
 
+/** A name for this machine that Chromium does not treat as a secure context. */
+const INSECURE_HOST = 'phone.test'
+
 const startChromium = async (): Promise<Browser> => chromium.launch(await launchOptions())
 
 async function launchOptions() {
@@ -65,6 +68,7 @@ async function launchOptions() {
       '--disable-background-networking',
       '--disable-component-update',
       '--disable-sync',
+      `--host-resolver-rules=MAP ${INSECURE_HOST} 127.0.0.1`,
       '--allow-loopback-in-peer-connection',
       '--use-fake-device-for-media-stream',
       '--use-fake-ui-for-media-stream',
@@ -203,6 +207,25 @@ export async function goesOffline(page: Page): Promise<void> {
       () => true,
     ),
   )
+}
+
+/** Loads the page again as a phone would from a laptop: over plain HTTP, where there is no `crypto.subtle`. */
+export async function onPlainHttp(page: Page): Promise<Page> {
+  await page.goto(page.url().replace('127.0.0.1', INSECURE_HOST))
+  await page.waitForFunction('globalThis.ready === true && !isSecureContext')
+  return page
+}
+
+/** Takes a Web Lock away from the page, as WebKit does when it caches a page. Waits until the page holds a lock whose name ends like this. */
+export async function losesLock(page: Page, ending: string): Promise<void> {
+  await page.evaluate(async (ending) => {
+    for (let tries = 0; tries < 200; tries++) {
+      const name = (await navigator.locks.query()).held?.find(({ name }) => name?.endsWith(ending))?.name
+      if (name !== undefined) return navigator.locks.request(name, { steal: true }, () => {})
+      await new Promise((resolve) => setTimeout(resolve, 100))
+    }
+    throw new Error(`the page holds no lock that ends in '${ending}'`)
+  }, ending)
 }
 
 /** Runs in the page before any other script. */

@@ -8,7 +8,10 @@ import { watchClock } from './clock.ts'
  */
 export function watchNetwork(changed: () => void): () => void {
   const stopWatchingClock = watchClock(changed)
-  const { document, navigator } = globalThis as Partial<Window & { navigator: { connection?: EventTarget } }>
+  const { document, navigator } = globalThis as {
+    document?: Document
+    navigator?: { connection?: EventTarget }
+  }
   const watching = new AbortController()
   const until = { signal: watching.signal }
   globalThis.addEventListener?.('online', changed, until)

@@ -20,18 +20,15 @@ export const HINTS = {
   'queue-full': 'Await each `send` before the next.',
   'peer-unreachable': 'Only `waypost.channel().send` reaches offline peers, and both need an `identity`.',
   declined: 'The peer rejected the request, or could not answer it.',
-  rejected: 'See `tally`.',
-  'mailbox-full': 'Try again after the peer has come online and read its mail.',
   'not-found': 'It may not exist yet, or its peers may be offline.',
   'storage-failed': 'Check that the disk has space and that storage is permitted. `cause` has the details.',
   unverified: 'A peer sent data that failed verification. Ask another peer.',
-  'identity-conflict': 'Pass `identity: { name, secret }`.',
   'identity-replaced': 'Connect again, which calls `secret()` again.',
 } as const
 
 /** Codes that only documents, streams and other features report. Each such error brings its own hint, so that other pages do not download the text. */
 type DocumentCode = 'removed' | 'read-only' | 'damaged' | 'checkpoint-mismatch' | 'internal'
-type LazyCode = DocumentCode | 'reset' | 'too-few-peers'
+type LazyCode = DocumentCode | 'reset' | 'too-few-peers' | 'rejected' | 'mailbox-full' | 'identity-conflict'
 
 export type IdentityCode =
   | 'identity-unknown'

@@ -1,0 +1,19 @@
+// Tests the client in a runtime that has a `window` but no page, as React Native does.
+
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { LocalEdge } from '../../support/local-edge.ts'
+
+it('imports, connects and chats where `window` exists without events, a document or a location', async () => {
+  const edge = await LocalEdge.start()
+  onTestFinished(() => edge.stop())
+  vi.stubGlobal('window', globalThis)
+  vi.stubGlobal('navigator', { product: 'ReactNative' })
+  onTestFinished(() => void vi.unstubAllGlobals())
+  const { connect } = await import('../../../client/index.ts')
+  await using ada = await connect(edge.url)
+  await using bob = await connect(edge.url)
+  const chat = (await ada.join('lobby')).channel('chat')
+  const received = new Promise((resolve) => chat.on('message', resolve))
+  await (await bob.join('lobby')).channel('chat').send('hello')
+  expect(await received).toBe('hello')
+})
