@@ -96,7 +96,10 @@ const restarts: LongRun = {
     const counts: Record<string, number> = {}
     try {
       const Firefox = await callerIn(stack.adopt(await firefoxPage(browser.url), (page) => page.close()))
-      const Chromium = await callerIn(await browser.page())
+      const page = await browser.page()
+      // Without a real permission, Chromium hides its addresses behind mDNS names. Firefox's checks then never overtake its candidates.
+      await page.context().grantPermissions(['camera', 'microphone'])
+      const Chromium = await callerIn(page)
       for (const [name, first, second] of [
         ['Chromium', Chromium, Firefox],
         ['Firefox', Firefox, Chromium],
