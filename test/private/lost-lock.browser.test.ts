@@ -12,7 +12,7 @@ it('closes private routes whose lock is lost, because another tab can then open 
     async (url) => sdk.openPrivateRoutes(await sdk.connect(url, { identity: 'ada' })),
     edge.url,
   )
-  await losesLock(page, 'private/tab')
+  await losesLock(page, 'private/')
   await expect
     .poll(() => routes.evaluate(({ state, error }) => `${state}: ${error?.message}`))
     .toMatch(/^closed: .* lock/)

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import { DEV_VARS, ensureDevVars } from '../../cli/dev-vars.ts'
-import { parseSecret } from '../../protocol/core/admission/keys.ts'
+import { parseSecret, requiredSecret } from '../../protocol/core/admission/keys.ts'
 import { problemsIn } from '../../protocol/core/edge/settings/setting-types.ts'
 import { SETTINGS } from '../../scripts/wrangler-vars.ts'
 import { read } from './repository-files.ts'
@@ -63,3 +63,7 @@ it('generates settings that the edge accepts', () => {
 
 it('writes the settings to a file that git ignores', () =>
   expect(read('.gitignore')).toMatch(/^\.dev\.vars/m))
+
+it('is named in the error about a missing secret, because `wrangler secret put` does not help under `vite dev`', () => {
+  expect(() => requiredSecret('PASS_SECRET', undefined)).toThrow(DEV_VARS)
+})

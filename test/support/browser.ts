@@ -216,16 +216,16 @@ export async function onPlainHttp(page: Page): Promise<Page> {
   return page
 }
 
-/** Takes a Web Lock away from the page, as WebKit does when it caches a page. Waits until the page holds a lock whose name ends like this. */
-export async function losesLock(page: Page, ending: string): Promise<void> {
-  await page.evaluate(async (ending) => {
+/** Takes a Web Lock away from the page, as WebKit does when it caches a page. Waits until the page holds a lock whose name contains `part`. */
+export async function losesLock(page: Page, part: string): Promise<void> {
+  await page.evaluate(async (part) => {
     for (let tries = 0; tries < 200; tries++) {
-      const name = (await navigator.locks.query()).held?.find(({ name }) => name?.endsWith(ending))?.name
+      const name = (await navigator.locks.query()).held?.find(({ name }) => name?.includes(part))?.name
       if (name !== undefined) return navigator.locks.request(name, { steal: true }, () => {})
       await new Promise((resolve) => setTimeout(resolve, 100))
     }
-    throw new Error(`the page holds no lock that ends in '${ending}'`)
-  }, ending)
+    throw new Error(`the page holds no lock whose name contains '${part}'`)
+  }, part)
 }
 
 /** Runs in the page before any other script. */

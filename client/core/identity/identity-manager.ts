@@ -405,7 +405,7 @@ async function deviceFor(
   const isBrowser = typeof indexedDB !== 'undefined'
   if (isBrowser && directory !== undefined)
     throw new TypeError('identities: a browser has no directories; leave out the directory')
-  if (isBrowser && !('databases' in indexedDB && globalThis.navigator?.locks))
+  if (isBrowser && (!indexedDB.databases || !globalThis.navigator?.locks))
     throw new WaypostError('unsupported', 'identities need indexedDB.databases and navigator.locks')
   const device = isBrowser ? browserDevice : nodeDevice(subtle, directory)
   if (device === undefined) throw new WaypostError('unsupported', 'identities need IndexedDB or Node')

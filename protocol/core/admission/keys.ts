@@ -78,7 +78,7 @@ export function requiredSecret(name: string, text: string | undefined): Uint8Arr
   const secret = optionalSecret(name, text)
   if (secret === undefined)
     throw new RangeError(
-      `${name} is not set: \`npx wrangler secret put ${name}\` sets it for a deployment. On your own machine, use \`npx waypost dev\` or put it into .dev.vars`,
+      `${name} is not set: \`npx wrangler secret put ${name}\` sets it, or .dev.vars on your own machine`,
     )
   return secret
 }

@@ -56,7 +56,7 @@ it('a page on plain HTTP can send a file, and is told why it cannot use a room p
   )
 })
 
-it('each call names the API that it needs and the browser lacks', async () => {
+it('each call names the API that it needs and the browser lacks', { tags: ['slow'] }, async () => {
   const page = await browser.page()
   const connecting = `sdk.connect('${edge.url}')`
   const withIdentity = `sdk.connect('${edge.url}', { identity: 'ada' })`
