@@ -8,6 +8,7 @@ import { spawnSync } from 'node:child_process'
 import { globSync, mkdirSync, readFileSync, rmSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
+import { missingPlatforms } from '../test/support/platforms/programs.ts'
 import { dist, root } from './paths.ts'
 
 const report = join(dist, 'test-report.json')
@@ -98,6 +99,12 @@ for (const { fullName, status, failureMessages } of results.testResults.flatMap(
     if (status === 'passed') summary.unshift(line)
     else summary.push(line)
   }
+const missing = isQuick ? [] : await missingPlatforms()
+if (missing.length > 0)
+  summary.unshift(
+    `skipped: the conformance suite in ${new Intl.ListFormat('en').format(missing)} (not installed)`,
+    '     `npm run install:platforms` installs what is missing, and `npm test -- --all` runs the suite.',
+  )
 console.log(`\n${summary.join('\n')}\n     ${'all'.padEnd(10)} ${seconds(startedMs)}`)
 const failed = isGood ? results.numFailedTests : Math.max(1, results.numFailedTests)
 console.log(`${results.numPassedTests} passed, ${failed} failed`)
