@@ -1,0 +1,11 @@
+// A React component that lists the other peers in a room.
+
+import { createElement } from 'react'
+import type { Waypost } from '../../../client/index.ts'
+import { usePeers, useRoom } from '../../../client/react.ts'
+
+export function Roster({ waypost, roomName }: { waypost: Waypost; roomName: string }) {
+  const [room] = useRoom(waypost, roomName, { presence: { name: 'React' } })
+  const names = usePeers(room, (peer) => peer.presence.name)
+  return createElement('p', null, room ? `With ${names.join(', ')}` : 'Joining')
+}
