@@ -30,16 +30,18 @@ function run(command: string, ...args: string[]): string {
   return stdout
 }
 
-export default function setup(project: TestProject): () => void {
+/** Builds the package, and packs it into a temporary folder that is deleted when this process exits. */
+export function packPackage(): PackedPackage {
   const folder = mkdtempSync(join(tmpdir(), 'waypost-package-'))
+  process.once('exit', () => rmSync(folder, { recursive: true, force: true }))
   run('node', 'scripts/build.ts')
   const answer = JSON.parse(run('npm', 'pack', '--json', '--ignore-scripts', '--pack-destination', folder))
   // npm 12 returns an object keyed by package name, whereas npm 11 returns an array.
   const [pack] = Object.values(answer) as { filename: string; files: { path: string }[] }[]
   if (pack === undefined) throw new Error('npm pack did not report any package')
-  project.provide('packed', {
-    tarball: join(folder, pack.filename),
-    files: pack.files.map(({ path }) => path),
-  })
-  return () => rmSync(folder, { recursive: true, force: true })
+  return { tarball: join(folder, pack.filename), files: pack.files.map(({ path }) => path) }
+}
+
+export default function setup(project: TestProject): void {
+  project.provide('packed', packPackage())
 }

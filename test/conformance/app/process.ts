@@ -6,6 +6,7 @@ import { renderToString } from 'react-dom/server'
 import { type EdgeOptions, startEdge, type TestEdge } from '../../../cli/test-edge.ts'
 import { type AlwaysOnPeer, startPeer } from '../../../client/node/peer/index.ts'
 import { connect, nodeStatus } from '../../../client/node.ts'
+import { openPrivateRoutes } from '../../../client/private/index.ts'
 import { actions, errors, expose, waypost } from './actions.ts'
 import { Roster } from './roster.ts'
 
@@ -25,6 +26,11 @@ export const processActions = {
   },
   peerTasks: () => peer.tasks.map(({ kind, state }) => `${kind} ${state}`).sort(),
   closePeer: () => peer.close(),
+  /** Opens further hops and users of private routes in this process. */
+  async openCrowd(edge: string, { hops, users }: { hops: number; users: number }) {
+    for (let index = 0; index < hops + users; index++)
+      await openPrivateRoutes(await connect(edge), { hop: index < hops })
+  },
   async startEdge(options: EdgeOptions) {
     const edge = await startEdge(options)
     edges.push(edge)

@@ -1,0 +1,31 @@
+// Uses the parts of the package that depend on the bundler: lazily loaded chunks, the peer dependency on Yjs, and a Web Worker. This folder
+// is copied into each application.
+
+import { connect } from 'waypost'
+import { openCompute } from 'waypost/compute'
+import { openDht } from 'waypost/dht'
+import { openDocument } from 'waypost/documents'
+
+export async function exercise(edge) {
+  const name = crypto.randomUUID()
+  const [ada, bob] = await Promise.all([connect(edge, { identity: 'ada' }), connect(edge)])
+  const adasRoom = await ada.join(name)
+  adasRoom.channel('chat').on('message', (text) => text.toUpperCase())
+  const bobsRoom = await bob.join(name)
+  const reply = await bobsRoom.channel('chat').request('hello', { to: ada.id })
+
+  const written = await openDocument(ada, name, { password: name })
+  const read = await openDocument(bob, name, { password: name })
+  const text = await new Promise((resolve) => {
+    read.doc.getText().observe(({ target }) => resolve(target.toString()))
+    written.doc.getText().insert(0, 'shared')
+  })
+
+  const cid = await (await openDht(ada)).put(new TextEncoder().encode('stored'))
+  const content = new TextDecoder().decode(await (await openDht(bob)).get(cid))
+
+  const worker = () => new Worker(new URL('./tasks.js', import.meta.url), { type: 'module' })
+  await openCompute(adasRoom, { worker })
+  const squares = await (await openCompute(bobsRoom)).map([2, 3], 'square', { copies: 1, timeoutMs: 60_000 })
+  return { reply, text, content, squares }
+}
