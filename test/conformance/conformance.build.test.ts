@@ -43,7 +43,7 @@ beforeAll(async () => {
     FEATURES: 'agreement,private',
     AGREEMENT_ROOMS: 'room-*',
     BUDGET_SCALE: 1_000,
-    PRIVATE_TICK_MS: 1_000,
+    PRIVATE_TICK_MS: 200,
     PUSH_SECRET: 'A'.repeat(43),
   }
   edge = await host.startEdge({ vars })
@@ -220,7 +220,7 @@ for (const { platform, partner } of PAIRS)
     })
 
     // A message needs nine hops and twenty users, so it is sent in `npm run test:long -- conformance --private`.
-    it('waypost/private lists this peer as a hop, and the other side verifies the listing', async () => {
+    it('waypost/private lists this peer as a hop, and the other side reads the list', async () => {
       await ada.openRoutes(true)
       await expect.poll(() => ada.routes()).toMatchObject({ layer: expect.any(String), isReady: false })
       await bob.openRoutes(false)
@@ -295,35 +295,47 @@ for (const { platform, partner } of PAIRS)
           await expect.poll(() => bob.peers()).toEqual(['React'])
         })
 
-        // The second page advances the mail keys. If the first page went on with its old ones, all later mail would be lost.
-        it('exchanges mail and rejoins its room after the Back button', async () => {
-          await bob.close()
+        /** Leaves a page that is in a room and has exchanged mail, runs `visit` on the next page, and presses the Back button. */
+        async function comesBack(visit: () => Promise<unknown>, cachingBrowsers: readonly BrowserName[]) {
+          await Promise.all([ada.reload(), bob.close()])
           await bob.connect(edge, identity.bob)
-          await ada.reload()
           // Chromium does not cache a page that has a WebRTC connection.
           await ada.connect(edge, identity.ada, { relayOnly: true })
           await exchangeMail()
           const roomName = await meet()
-          await page().tab.goto(`${platforms.app.url}second`)
-          await ada.connect(edge, identity.ada)
-          await exchangeMail()
+          await page().tab.goto(`${platforms.app.url}next`)
+          await expect.poll(() => bob.peers()).toEqual([])
+          await visit()
           await page().tab.back()
-          // Firefox does not cache a page that has an open socket or holds a lock.
           const isRestored = await page().isRestored()
-          if (browser !== 'Firefox') expect(isRestored, await page().whyNotRestored()).toBe(true)
+          // Without this check, a change in a browser could turn the test into one of a plain reload.
+          if (cachingBrowsers.includes(browser)) expect(isRestored, await page().whyNotRestored()).toBe(true)
           if (!isRestored) {
             await ada.connect(edge, identity.ada)
             await ada.join(roomName, 'ada')
           }
           await expect.poll(() => both((peer) => peer.peers())).toEqual([['bob'], ['ada']])
           await chat()
-          // Without a shared room, mail goes through the mailboxes again.
+          // Bob's new client shares no room with Ada, so their mail takes the mailboxes.
           await bob.close()
           await bob.connect(edge, identity.bob)
-          await exchangeMail()
-          await ada.reload()
-          await reconnect()
           expect(await exchangeMail()).toEqual(['mailbox', 'mailbox'])
+        }
+
+        // Firefox does not cache a page with an open client, so there the Back button always loads the page again.
+        it('leaves its room with a link, and is in it again after the Back button', () =>
+          comesBack(async () => {}, ['Chromium', 'WebKit']))
+
+        // The next page advances the mail keys, and if the cached page went on with its old ones, all later mail would be lost. Chromium
+        // evicts the cached page when the next page posts to the BroadcastChannel that they share.
+        it('loses no mail after the Back button if the next page has used the same identity', async () => {
+          await comesBack(async () => {
+            await ada.connect(edge, identity.ada)
+            await exchangeMail()
+          }, ['WebKit'])
+          await ada.reload()
+          await ada.connect(edge, identity.ada)
+          await exchangeMail()
         })
 
         if (browser === 'Chromium')

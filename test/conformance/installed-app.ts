@@ -20,9 +20,9 @@ export const ENTRY_POINTS = new Map(
   }),
 )
 
-/** The policy that docs/browsers.md recommends, for edges on this machine. Every page of the suite runs under it. */
+/** The policy that docs/browsers.md recommends, for edges on this machine. `img-src` is for the favicon, which WebKit requests. */
 const POLICY =
-  "default-src 'none'; script-src 'self'; connect-src http://127.0.0.1:* ws://127.0.0.1:*; worker-src 'self' blob:"
+  "default-src 'none'; script-src 'self'; img-src 'self'; connect-src http://127.0.0.1:* ws://127.0.0.1:*; worker-src 'self' blob:"
 
 export interface InstalledApp {
   /** The script for Node, Bun and Deno. */

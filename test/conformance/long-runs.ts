@@ -1,11 +1,12 @@
 // Checks the packed package with the tools that applications use: four bundlers and frameworks, publint, and Are the Types Wrong. These
-// runs install their tools from the npm registry into temporary folders. The last run sends private messages between all six platforms.
+// runs install their tools from the npm registry into temporary folders. The last two runs use all six platforms at once.
 
 import { execFile } from 'node:child_process'
 import { cpSync, existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
+import type { PeerId } from '../../client/index.ts'
 import { packPackage } from '../support/built-package.ts'
 import { freePort } from '../support/local-edge.ts'
 import type { LongRun, LongRunOptions, LongRunResult, LongRuns } from '../support/long-run.ts'
@@ -137,6 +138,38 @@ const privateMessages = withPackage(async ({ tarball, stack, print }) => {
   return { messages: ring.length }
 })
 
+/** Stops all six platforms until the edge has removed them from their room. When they resume, each must rejoin and get its mail. */
+const suspended = withPackage(async ({ tarball, stack }) => {
+  const platforms = stack.use(await Platforms.install(tarball))
+  const host = await platforms.openProcess('Node')
+  const edge = await host.startEdge({})
+  stack.defer(() => host.closeEdges())
+  await host.connect(edge, 'host')
+  await host.join('room', 'host')
+  const sleepers: { name: string; peer: Peer; id: PeerId }[] = []
+  for (const name of [...BROWSERS, ...RUNTIMES]) {
+    const peer = await platforms.open(name)
+    const id = await peer.connect(edge, name)
+    await peer.join('room', name)
+    await until(`the mailbox of ${name}`, async () => (await peer.mailState()) === 'open')
+    sleepers.push({ name, peer, id })
+  }
+  const hasPeers = (count: number) => async () => (await host.peers()).length === count
+  await until('all to join', hasPeers(sleepers.length))
+  const resumers = sleepers.map(({ peer }) => peer.suspend())
+  await until('the edge to remove them', hasPeers(0), 180_000)
+  for (const { name, id } of sleepers) await host.mail(name, id)
+  for (const resume of resumers) resume()
+  await until('all to rejoin', hasPeers(sleepers.length))
+  for (const { name, peer } of sleepers) {
+    await until(`the mail of ${name}`, async () => (await peer.received()).includes(`mail: ${name}`))
+    await peer.request(name)
+    const errors = await peer.errors()
+    if (errors.length > 0) throw new Error(`${name}: ${errors.join('\n')}`)
+  }
+  return { resumed: sleepers.length }
+})
+
 export const runs: LongRuns = {
   publint: linter('publint@0.3.25', 'publint', '--strict'),
   // The package contains only ES modules, so the profile leaves out the resolution modes of CommonJS.
@@ -146,4 +179,5 @@ export const runs: LongRuns = {
   sveltekit: application('sveltekit', { rendersOnServer: true }),
   cloudflare: application('cloudflare'),
   private: privateMessages,
+  suspended,
 }
