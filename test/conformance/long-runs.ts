@@ -173,7 +173,15 @@ const suspended = withPackage(async ({ tarball, stack }) => {
 export const runs: LongRuns = {
   publint: linter('publint@0.3.25', 'publint', '--strict'),
   // The package contains only ES modules, so the profile leaves out the resolution modes of CommonJS.
-  types: linter('@arethetypeswrong/cli@0.18.5', 'attw', '--profile', 'esm-only', '--format', 'table-flipped', '--no-color'),
+  types: linter(
+    '@arethetypeswrong/cli@0.18.5',
+    'attw',
+    '--profile',
+    'esm-only',
+    '--format',
+    'table-flipped',
+    '--no-color',
+  ),
   webpack: application('webpack'),
   next: application('next', { rendersOnServer: true }),
   sveltekit: application('sveltekit', { rendersOnServer: true }),

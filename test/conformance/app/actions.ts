@@ -77,7 +77,7 @@ export const actions = {
     return waypost.id
   },
   close: () => waypost?.close(),
-  mailState: () => waypost.status().report.mail?.state,
+  mailState: () => (waypost.status().report as { mail?: { state: string } }).mail?.state,
   mail: async (text: string, to: PeerId) => (await waypost.channel('mail').send(text, { to })).via,
 
   async join(roomName: string, name: string, options: { password?: string } = {}) {

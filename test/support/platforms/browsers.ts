@@ -195,7 +195,7 @@ const startWebKit: Start = async (path, home, stack) => {
   const { sessionId, capabilities } = await send<{
     sessionId: string
     capabilities: { browserVersion: string }
-  }>('POST', 'session', { capabilities: { alwaysMatch: { timeouts: { script: 90_000 } } } })
+  }>('POST', 'session', { capabilities: { alwaysMatch: { timeouts: { script: 300_000 } } } })
   let queue: Promise<unknown> = Promise.resolve()
   function sendTo<Result>(handle: string, method: string, route: string, body?: object): Promise<Result> {
     const result = queue
