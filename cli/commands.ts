@@ -98,6 +98,21 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     run: async ([folder], values) =>
       (await import('./deploy.ts')).deploy(new Project('.'), folder, values['dry-run'] === true),
   }),
+  serve: command({
+    summary: 'Run your site, its functions and the edge on a server of your own',
+    args: '[folder]',
+    details:
+      'Name the folder of a built site to serve it too. Settings and secrets come from wrangler.toml, then from\n' +
+      'settings.env in the data folder, then from the environment. workerd calls its storage and clusters experimental.',
+    options: {
+      listen: ['Where to accept HTTP, such as *:8080. Default: 127.0.0.1:8787', '<address>'],
+      data: ['Where to store data and secrets. Default: .waypost/serve', '<folder>'],
+      proxy: ['Trust X-Forwarded-For and X-Forwarded-Proto from these IP addresses or ranges', '<list>'],
+      cluster: ['Join the cluster in this bucket, such as s3://my-bucket/waypost', '<bucket>'],
+      node: ['The private address at which other nodes reach this one, such as 10.0.0.1:7000', '<address>'],
+    },
+    run: async ([folder], values) => (await import('./serve.ts')).serve(new Project('.'), folder, values),
+  }),
   doctor: command({
     summary: 'Diagnose why peers do not connect',
     args: '[url]',

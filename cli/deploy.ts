@@ -25,7 +25,9 @@ const say = (text: string) => void process.stdout.write(`${text}\n`)
 /** Deploys the project. If no `folder` is given, Vite builds the site. A dry run builds and checks everything, but uploads nothing. */
 export async function deploy(project: Project, folder: string | undefined, dryRun: boolean): Promise<void> {
   const site = folder === undefined ? await buildPage(project) : project.site(folder)
-  const worker = project.hasWorker ? undefined : await writeWorker(project, 'deploy', site)
+  const worker = project.hasWorker
+    ? undefined
+    : await writeWorker(project, project.workFolder('deploy'), site)
   const config = worker === undefined ? [] : ['--config', worker.path]
   const assets = project.hasWorker && folder !== undefined ? ['--assets', folder] : []
   const options = [...config, ...assets]

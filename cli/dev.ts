@@ -209,7 +209,7 @@ async function wranglerOptions(
 ): Promise<string[]> {
   const shared = isShared ? ['--ip', '0.0.0.0'] : []
   if (!project.hasWorker) {
-    const { path } = await writeWorker(project, 'dev', site)
+    const { path } = await writeWorker(project, project.workFolder('dev'), site)
     return [...shared, '--config', path, '--env-file', join(project.folder, DEV_VARS)]
   }
   if (site !== undefined) return [...shared, '--assets', site]

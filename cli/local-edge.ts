@@ -1,5 +1,5 @@
 // Runs the built edge for `npx waypost dev`, directly in the workerd binary that comes with wrangler. Miniflare could do this too, but just
-// importing it takes twice as long as this entire startup.
+// importing it takes twice as long as this entire startup. `npx waypost serve` starts workerd through this file too.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -12,8 +12,8 @@ import { OWN_PACKAGE } from './tools.ts'
 
 export const BUILT_EDGE = join(OWN_PACKAGE, 'dist', 'edge')
 
-/** workerd normally starts listening within 250 ms, so after this timeout we assume that it has failed to start. */
-const START_TIMEOUT_MS = 20_000
+/** workerd normally starts listening within a few seconds, even if it bundles the Worker and joins a cluster. After this we give up. */
+const START_TIMEOUT_MS = 60_000
 
 export interface EdgeConfig extends ClassConfig {
   readonly compatibility_date: string
@@ -42,27 +42,32 @@ export interface LocalEdge {
   readonly port: number
   /** Resolves when workerd exits, for any reason. */
   readonly ended: Promise<void>
-  stop(): Promise<void>
+  /** Kills workerd. With `graceMs`, it first gets SIGTERM and that much time to exit by itself. */
+  stop(graceMs?: number): Promise<void>
 }
 
-export async function startLocalEdge(options: LocalEdgeOptions): Promise<LocalEdge> {
+export function startLocalEdge(options: LocalEdgeOptions): Promise<LocalEdge> {
   const folder = mkdtempSync(join(tmpdir(), 'waypost-'))
   const config = join(folder, 'config.capnp')
   writeFileSync(config, workerdConfig(folder, options), { mode: 0o600 })
-  const child = spawn(workerdBinary(options.project), ['serve', '--experimental', '--control-fd=3', config], {
+  return startWorkerd(options.project, [config]).finally(() => rmSync(folder, { recursive: true }))
+}
+
+/** Runs `workerd serve`, and resolves once it listens. `folder` is one from which workerd can be imported. */
+export async function startWorkerd(folder: string, args: readonly string[], env = {}): Promise<LocalEdge> {
+  const child = spawn(workerdBinary(folder), ['serve', '--experimental', '--control-fd=3', ...args], {
     stdio: ['ignore', 'inherit', 'inherit', 'pipe'],
+    env: { ...process.env, ...env },
   })
   const kill = () => child.kill('SIGKILL')
   process.once('exit', kill)
   const ended = new Promise<void>((resolve) => {
     child.once('error', () => resolve())
     child.once('exit', () => resolve())
-  }).then(() => {
-    process.off('exit', kill)
-    rmSync(folder, { recursive: true, force: true })
-  })
-  const stop = () => {
-    kill()
+  }).then(() => void process.off('exit', kill))
+  const stop = (graceMs = 0) => {
+    child.kill(graceMs > 0 ? 'SIGTERM' : 'SIGKILL')
+    setTimeout(kill, graceMs).unref()
     return ended
   }
   try {
@@ -76,7 +81,7 @@ export async function startLocalEdge(options: LocalEdgeOptions): Promise<LocalEd
 /** workerd reports the port of each socket on its fourth file descriptor, as JSON. */
 function listeningPort(child: ChildProcess): Promise<number> {
   return new Promise((resolve, reject) => {
-    const fail = (reason: string) => reject(new CommandError(`The local edge did not start: ${reason}.`))
+    const fail = (reason: string) => reject(new CommandError(`The edge did not start: ${reason}.`))
     const timer = setTimeout(() => fail(`no answer in ${START_TIMEOUT_MS / 1_000} s`), START_TIMEOUT_MS)
     let text = ''
     child.stdio[3]?.on('data', (chunk: Buffer) => {

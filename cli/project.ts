@@ -60,7 +60,7 @@ export class Project {
    * Creates a folder for Waypost's own files, which git ignores. Each command has its own folder, so that commands can run at the same
    * time.
    */
-  workFolder(name: 'dev' | 'deploy' | 'state'): string {
+  workFolder(name: 'dev' | 'deploy' | 'serve' | 'state'): string {
     const path = join(this.folder, OWN_FOLDER, name)
     mkdirSync(path, { recursive: true })
     writeFileSync(join(this.folder, OWN_FOLDER, '.gitignore'), '*\n')

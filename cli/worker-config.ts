@@ -1,5 +1,5 @@
-// Generates a Worker and a wrangler configuration for an application that has no Worker of its own. `deploy` uploads them, and `dev` runs
-// them.
+// Generates a Worker and a wrangler configuration for an application that has no Worker of its own. `deploy` uploads them, and `dev` and
+// `serve` run them.
 
 import { writeFileSync } from 'node:fs'
 import { join, relative, sep } from 'node:path'
@@ -12,6 +12,9 @@ import { prepareSite } from './site.ts'
 
 /** The keys of a wrangler configuration that are merged with ours. Other keys replace ours. */
 interface Settings {
+  readonly name?: string
+  readonly main?: string
+  readonly durable_objects?: { readonly bindings: readonly object[] }
   readonly compatibility_flags?: readonly string[]
   readonly vars?: Readonly<Record<string, unknown>>
   readonly observability?: {
@@ -19,17 +22,19 @@ interface Settings {
     readonly logs?: { readonly enabled?: boolean; readonly invocation_logs?: boolean }
   }
   readonly exports?: Readonly<Record<string, { readonly state?: string }>>
-  readonly assets?: { readonly run_worker_first?: boolean | readonly string[] }
+  readonly assets?: { readonly directory?: string; readonly run_worker_first?: boolean | readonly string[] }
 }
 
-const builtSettings = () => import(pathToFileURL(join(BUILT_EDGE, 'settings.js')).href)
+export const builtSettings = () => import(pathToFileURL(join(BUILT_EDGE, 'settings.js')).href)
 
 const EDGE_PATHS = ['/edge', '/edge/*']
 
-/** Writes the Worker, and returns its name and the path of its configuration. `site` is the folder of the built site, if there is one. */
-export async function writeWorker(project: Project, command: 'dev' | 'deploy', site: string | undefined) {
-  const folder = project.workFolder(command)
-  const own = await readSettings(project)
+/**
+ * Writes the Worker into `folder`, and returns its name and configuration. `site` is the folder of the built site, if there is one.
+ * `settings` replaces the application's wrangler configuration.
+ */
+export async function writeWorker(project: Project, folder: string, site?: string, settings?: Settings) {
+  const own = settings ?? (await readSettings(project))
   const features: readonly string[] = (await builtSettings()).enabledFeatures(own.vars?.FEATURES)
   const { optional, ...whole } = edgeConfig()
   const disabled = Object.entries(optional).filter(([name]) => !features.includes(name))
@@ -50,7 +55,7 @@ export async function writeWorker(project: Project, command: 'dev' | 'deploy', s
     run_worker_first: first === true || [...new Set([...EDGE_PATHS, ...first])],
   }
   const config = {
-    name: project.name,
+    name: own.name ?? project.name,
     // Both options shorten the cold start.
     minify: true,
     keep_names: false,
@@ -66,12 +71,16 @@ export async function writeWorker(project: Project, command: 'dev' | 'deploy', s
       ...own.observability,
       logs: { invocation_logs: false, ...own.observability?.logs },
     },
-    assets: site && assets,
+    assets: site === undefined ? undefined : assets,
   }
   const path = join(folder, 'wrangler.json')
   writeFileSync(path, `${JSON.stringify(config, null, 2)}\n`)
-  return { path, name: config.name }
+  return { path, name: config.name, config }
 }
+
+/** Returns the `from` clause with which a module in `folder` imports the file at `path`. */
+export const importFrom = (folder: string, path: string) =>
+  `from ${JSON.stringify(`./${relative(folder, path).replaceAll(sep, '/')}`)}`
 
 /** Returns the source of the Worker. If there are no files and no functions, the edge is mounted at `/`. */
 function workerSource(
@@ -80,7 +89,7 @@ function workerSource(
   functions: string | undefined,
   hasSite: boolean,
 ): string {
-  const from = (path: string) => `from ${JSON.stringify(relative(folder, path).replaceAll(sep, '/'))}`
+  const from = (path: string) => importFrom(folder, path)
   const handler = functions ? 'site(edge(), functions)' : hasSite ? 'site(edge())' : 'edge()'
   const parts = ['objects', ...features.map((name) => `feature-${name}`)]
   return `// Made by \`npx waypost\`. Changes are lost.

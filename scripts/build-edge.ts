@@ -61,7 +61,9 @@ export { edge }`,
   objects: objectsSource('default'),
   ...Object.fromEntries(OPTIONAL.map((name) => [`feature-${name}`, featureSource(name)])),
   /** The CLI uses this entry to check settings before a deploy. */
-  settings: `export { enabledFeatures, invalidSettings } from './scripts/wrangler-vars.ts'`,
+  settings: `export { enabledFeatures, invalidSettings, isProxyList, SETTINGS, selfHostingProblems } from './scripts/wrangler-vars.ts'`,
+  /** `waypost serve` wraps the Worker with this entry. */
+  'self-hosted': `export { selfHosted } from './workers/self-hosted.ts'`,
   /** A complete edge for the CLI. It contains every feature, but enables only those listed in the FEATURES setting. */
   worker: `export * from './${CLASSES}'\n${edgeSource(`./${WORKER_FEATURES}`)}\nexport default edge()`,
 }

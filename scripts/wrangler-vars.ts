@@ -1,9 +1,11 @@
 // Checks that the [vars] section of a configuration file contains only valid settings and no secrets.
 
+import { parseAddressList } from '../protocol/core/edge/settings/address-list.ts'
 import { problemsIn, type SettingTable } from '../protocol/core/edge/settings/setting-types.ts'
+import type { Env } from '../workers/core/feature.ts'
 import { withCore } from '../workers/core/index.ts'
 import { FEATURES } from '../workers/core/optional-features.ts'
-import { TWO_TURN_SERVICES } from '../workers/core/settings/settings.ts'
+import { settings, TWO_TURN_SERVICES, turnProblem } from '../workers/core/settings/settings.ts'
 import * as features from '../workers/features.ts'
 
 export const SETTINGS: SettingTable = Object.assign({}, ...withCore(features).map(({ settings }) => settings))
@@ -31,3 +33,16 @@ export function invalidSettings(vars: Readonly<Record<string, unknown>>): readon
 
 /** Returns the optional features that the setting FEATURES lists. */
 export const enabledFeatures = (value: string | undefined) => FEATURES.read('FEATURES', value)
+
+/** Checks all settings and secrets of `waypost serve`. */
+export function selfHostingProblems(vars: Readonly<Record<string, unknown>>): readonly string[] {
+  const invalid = problemsIn(SETTINGS, vars)
+  if (invalid.length > 0) return invalid
+  const turn = turnProblem(settings(vars as unknown as Env))?.replace(/: `npx wrangler.*/, '')
+  // Without a country or provider, an allow-list would refuse everyone, and a deny-list nobody.
+  const unenforceable = ['COUNTRIES', 'ASNS'].filter((name) => vars[name])
+  return [...(turn ? [turn] : []), ...unenforceable.map((name) => `${name} works only on Cloudflare`)]
+}
+
+/** Checks the value of `waypost serve --proxy`. */
+export const isProxyList = (text: string) => text === '' || parseAddressList(text)?.kind === 'only'

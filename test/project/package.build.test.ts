@@ -82,6 +82,7 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
       /^dist\/cli\/[\w/-]+\.(?:js|d\.ts)$/,
       /^dist\/edge\/(?:[\w-]+\.(?:[cm]?js|d\.ts)|all-features\.json|wrangler\.json|LICENSES\.txt)$/,
       /^examples\/[\w./-]+$/,
+      /^cli\/(?:Containerfile|waypost\.service)$/,
       /^client\/node\/peer\/(?:Containerfile|waypost-peer\.service)$/,
       /^(?:package\.json|README\.md|LICENSE|CHANGELOG\.md)$/,
     ]

@@ -1,7 +1,7 @@
 // The settings and shared limits of the attack detector and the connection cap.
 
+import { parseAddressList } from '../../core/edge/settings/address-list.ts'
 import { integer, oneOf, text } from '../../core/edge/settings/setting-types.ts'
-import { parseAddressList } from './address-list.ts'
 
 /** Maximum number of patterns and attacks tracked per isolate. Beyond that, the least busy pattern is evicted. */
 export const PATTERNS_MAX = 64

@@ -3,12 +3,12 @@
 import { BlockList } from 'node:net'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import { AttackDetector, type Pattern } from '../../../protocol/admin/protection/attack-detector.ts'
 import {
   type AddressList,
   isAddressAllowed,
   parseAddressList,
-} from '../../../protocol/admin/protection/address-list.ts'
-import { AttackDetector, type Pattern } from '../../../protocol/admin/protection/attack-detector.ts'
+} from '../../../protocol/core/edge/settings/address-list.ts'
 
 const allows = (list: string, address: string | undefined) =>
   isAddressAllowed(parseAddressList(list) as AddressList, address)

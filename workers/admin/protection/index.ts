@@ -1,7 +1,7 @@
 // Protects the whole edge with address lists, attack detection and a cap on connections. Alerts are sent through the monitoring feature.
 
-import { isAddressAllowed } from '../../../protocol/admin/protection/address-list.ts'
 import { PROTECTION_SETTINGS } from '../../../protocol/admin/protection/limits.ts'
+import { isAddressAllowed } from '../../../protocol/core/edge/settings/address-list.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
 import { countRequest, proofOfWorkBits, refuseAttack } from './attacks.ts'

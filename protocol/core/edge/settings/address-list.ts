@@ -1,6 +1,6 @@
-// Parses and applies the ADDRESSES setting, which allows or denies ranges of IPv4 and IPv6 addresses.
+// Parses and applies lists that allow or deny ranges of IPv4 and IPv6 addresses, such as the ADDRESSES setting.
 
-import { type Allowed, parseAllowed } from '../../core/edge/settings/filter-lists.ts'
+import { type Allowed, parseAllowed } from './filter-lists.ts'
 
 interface Range {
   /** The number of low bits that vary within the range. */

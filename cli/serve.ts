@@ -1,0 +1,197 @@
+// `npx waypost serve` runs the edge, and optionally the application's site, on a server of your own.
+//
+// It generates the same Worker as `deploy`, wraps it so that it sees the real client address (workers/self-hosted.ts), and hands it to
+// workerd. workerd does everything else: it bundles the Worker, serves the files, stores the objects, and forms the cluster. This process
+// only checks the settings beforehand and supervises the shutdown. It does not restart a crashed workerd, which is the job of systemd or
+// the container runtime.
+//
+// Everything is written to the data folder, so the application's folder can be read-only:
+//
+//   settings.env   secrets and settings
+//   state/         the Durable Objects, and the cache
+//   worker/        the generated Worker and the copy of the site, which are replaced on each start
+//   lock           held while the server runs
+
+import { appendFileSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { dirname, join, resolve } from 'node:path'
+import { DatabaseSync } from 'node:sqlite'
+import { parseEnv } from 'node:util'
+import { CommandError } from './command-error.ts'
+import { newSecret } from './dev-vars.ts'
+import { BUILT_EDGE, startWorkerd } from './local-edge.ts'
+import { type Project, readPackageJson } from './project.ts'
+import { onParentExit, testedVersion, toolFolder } from './tools.ts'
+import { builtSettings, importFrom, readConfig, readSettings, writeWorker } from './worker-config.ts'
+
+export interface ServeOptions {
+  readonly listen?: string
+  readonly data?: string
+  readonly proxy?: string
+  readonly cluster?: string
+  readonly node?: string
+}
+
+type Vars = Readonly<Record<string, unknown>>
+
+/** workerd stores objects under the Worker's name. It is fixed, so that renaming the application does not make its data disappear. */
+const WORKER_NAME = 'waypost'
+const GENERATED_SECRETS = ['PASS_SECRET', 'ADMIN_TOKEN']
+
+/** Keys of a wrangler configuration that only concern Cloudflare's service. workerd itself names any other key that it cannot honour. */
+const CLOUDFLARE_ONLY =
+  /^(account_id|cache|dev|env|keep_names|keep_vars|limits|logpush|minify|observability|placement|preview_urls|routes?|upload_source_maps|workers_dev)$/
+
+/** After SIGTERM, a single workerd finishes its requests but waits forever for WebSockets to close, so we end it after this time. */
+const DRAIN_MS = 2_000
+/** A cluster node hands its objects over and exits by itself within eight seconds. Docker allows ten. */
+const HANDOVER_MS = 9_000
+
+const say = (text: string) => void process.stdout.write(`${text}\n`)
+
+/** Runs until the process is told to stop. `folder` is the built site, if it should be served too. */
+export async function serve(project: Project, folder: string | undefined, options: ServeOptions) {
+  const { listen = '127.0.0.1:8787', proxy = '', cluster, node } = options
+  if ((cluster === undefined) !== (node === undefined))
+    throw new CommandError(
+      '--cluster and --node must be used together.',
+      'For example: --cluster s3://my-bucket/waypost --node 10.0.0.1:7000',
+    )
+  if (!(await builtSettings()).isProxyList(proxy))
+    throw new CommandError(`"${proxy}" is not a list of IP addresses.`, 'For example: --proxy ::1,10.0.0.0/8')
+  const site = folder && project.site(folder)
+  const data = options.data === undefined ? project.workFolder('serve') : resolve(options.data)
+  const [work, state, settingsFile] = [join(data, 'worker'), join(data, 'state'), join(data, 'settings.env')]
+  for (const path of [work, state]) mkdirSync(path, { recursive: true, mode: 0o700 })
+  const lock = lockFolder(data)
+  // workerd never removes expired cache entries.
+  rmSync(join(state, 'cache'), { recursive: true, force: true })
+
+  const overrides = await readOverrides(settingsFile, cluster !== undefined)
+  const config = await workerdConfig(project, work, site, overrides, proxy)
+  const problems: readonly string[] = (await builtSettings()).selfHostingProblems(config.vars)
+  if (problems.length > 0)
+    throw new CommandError(problems.join('\n'), `Correct this in ${settingsFile} or in the environment.`)
+
+  const wrangler = pinnedWrangler(project)
+  const configFile = join(work, 'workerd.json')
+  writeFileSync(configFile, JSON.stringify(config), { mode: 0o600 })
+  const stopped = stopSignal()
+  const args = [configFile, '--socket-addr', `http=${listen}`, '--data-dir', state]
+  const workerd = await startWorkerd(wrangler, node ? [...args, '--cluster-addr', node] : args, {
+    WORKERD_ESBUILD: createRequire(join(wrangler, 'package.json')).resolve('esbuild/bin/esbuild'),
+    WORKERD_CLUSTER_BUCKET: cluster,
+  }).finally(() => rmSync(configFile)) // It contains the secrets, and workerd reads it only once.
+
+  const origin = `http://${listen.replace(/^\*/, 'localhost').replace(/:\d+$/, '')}:${workerd.port}`
+  say(
+    `Waypost is running.\n  edge      ${origin}/edge/\n  data      ${cluster ?? state}\n  settings  ${settingsFile}`,
+  )
+  if (site === undefined && project.hasPage && !project.hasWorker)
+    say('Your site is not served. Build it and name its folder, as in `npx waypost serve dist`.')
+  if (!config.vars.TOKEN_SECRET && !config.vars.TOKEN_JWKS_URL)
+    say(
+      'Without TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, everyone who can reach this edge can use it.',
+    )
+
+  if (!(await Promise.race([stopped, workerd.ended])))
+    throw new CommandError('workerd has stopped.', 'See its output above for the cause.')
+  await workerd.stop(cluster === undefined ? DRAIN_MS : HANDOVER_MS)
+  lock.close()
+  say('Waypost has stopped.')
+}
+
+/**
+ * workerd lets two processes use one folder, which would run each object twice. We use SQLite's lock because the operating system releases
+ * it when the process dies, so it cannot go stale.
+ */
+function lockFolder(data: string): DatabaseSync {
+  const lock = new DatabaseSync(join(data, 'lock'))
+  try {
+    lock.exec('BEGIN EXCLUSIVE')
+    return lock
+  } catch (error) {
+    if (!/is locked/.test(String(error))) throw error
+    throw new CommandError(
+      `Another server is using ${data}.`,
+      'Stop it, or choose another folder with --data.',
+    )
+  }
+}
+
+/** Returns the contents of the settings file, overridden by any of the edge's settings in the environment. Creates missing secrets. */
+async function readOverrides(file: string, isCluster: boolean): Promise<Vars> {
+  const { SETTINGS } = await builtSettings()
+  const vars = {
+    ...(existsSync(file) && parseEnv(readFileSync(file, 'utf8'))),
+    ...Object.fromEntries(Object.entries(process.env).filter(([name]) => Object.hasOwn(SETTINGS, name))),
+  }
+  const missing = GENERATED_SECRETS.filter((name) => vars[name] === undefined)
+  if (missing.length === 0) return vars
+  if (isCluster)
+    throw new CommandError(
+      `All nodes of a cluster need the same ${missing.join(' and ')}, so one node cannot create them.`,
+      "Create each once with `openssl rand -base64 32 | tr '+/' '-_' | tr -d '='`, and put it in every node's environment.",
+    )
+  appendFileSync(file, `\n${missing.map((name) => `${name}=${newSecret()}\n`).join('')}`, {
+    mode: 0o600,
+    flush: true,
+  })
+  say(`Created ${missing.join(' and ')} in ${file}.`)
+  return readOverrides(file, isCluster)
+}
+
+/** Writes the Worker's entry point into `work`, and returns a configuration in the subset of wrangler's format that workerd understands. */
+async function workerdConfig(
+  project: Project,
+  work: string,
+  site: string | undefined,
+  overrides: Vars,
+  proxy: string,
+) {
+  const own = project.hasWorker
+    ? await readConfig(project, project.wranglerConfig)
+    : await readSettings(project)
+  const FEATURES = overrides.FEATURES ?? own.vars?.FEATURES ?? ''
+  const config = project.hasWorker
+    ? own
+    : (await writeWorker(project, work, site, { ...own, name: WORKER_NAME, vars: { ...own.vars, FEATURES } }))
+        .config
+  const base = project.hasWorker ? project.folder : work
+  const main = importFrom(work, resolve(base, config.main as string))
+  writeFileSync(
+    join(work, 'main.js'),
+    `import { selfHosted } ${importFrom(work, join(BUILT_EDGE, 'self-hosted.js'))}
+import worker ${main}
+export * ${main}
+export default selfHosted(worker, ${JSON.stringify(proxy)})
+`,
+  )
+  const files = (project.hasWorker && site) || (config.assets && config.assets.directory)
+  // Loopback addresses are limited too. Otherwise an undeclared proxy on this machine would switch off all limits.
+  const vars: Vars = { RATE_LIMIT_LOCAL: 'on', ...config.vars, ...overrides }
+  return {
+    ...Object.fromEntries(Object.entries(config).filter(([key]) => !CLOUDFLARE_ONLY.test(key))),
+    name: WORKER_NAME,
+    main: 'main.js',
+    durable_objects: { bindings: config.durable_objects?.bindings },
+    assets: files ? { ...config.assets, directory: resolve(base, files) } : undefined,
+    vars,
+  }
+}
+
+/** Returns the folder of the wrangler that Waypost is tested with. Another version's workerd may store its data differently. */
+function pinnedWrangler(project: Project): string {
+  const own = project.has('wrangler') && dirname(project.resolve('wrangler/package.json'))
+  const isPinned = own && readPackageJson(own)?.version === testedVersion('wrangler')
+  return isPinned ? own : join(toolFolder('wrangler'), 'node_modules', 'wrangler')
+}
+
+/** Resolves to true when the process is told to stop. Later signals are ignored, because exiting early would leave workerd behind. */
+function stopSignal(): Promise<true> {
+  return new Promise((resolve) => {
+    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => resolve(true))
+    // A server outlives the script that started it, unless that is npm, which exits on SIGTERM without passing it on.
+    if (process.env.npm_command !== undefined) onParentExit(() => resolve(true))
+  })
+}

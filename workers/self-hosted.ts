@@ -1,0 +1,56 @@
+// Wraps the Worker that `npx waypost serve` runs, and does the part of Cloudflare's network that the edge relies on: it tells the Worker
+// who is calling, and whether the call used HTTPS.
+//
+// Rate limits, budgets and the audit log read the client's address from CF-Connecting-IP. Cloudflare overwrites that header, but bare
+// workerd passes on whatever the client sent. So we overwrite it too, with the address of the TCP connection. Forwarding headers count only
+// if that connection comes from a proxy that the operator has declared.
+
+import {
+  type AddressList,
+  isAddressAllowed,
+  parseAddressList,
+} from '../protocol/core/edge/settings/address-list.ts'
+import { cfOf } from './core/region.ts'
+
+interface Handler {
+  fetch(request: Request, env: never, context: ExecutionContext): Response | Promise<Response>
+}
+
+/** `proxies` lists the addresses and ranges of the trusted proxies, separated by commas. */
+export function selfHosted(worker: Handler, proxies: string): Handler {
+  const parsed = parseAddressList(proxies)
+  const trusted: AddressList = parsed?.kind === 'only' ? parsed : { kind: 'only', ranges: [] }
+  let hasWarned = false
+  return {
+    ...worker,
+    fetch(request, env, context) {
+      const url = new URL(request.url)
+      const headers = new Headers(request.headers)
+      const forwarded = headers.get('X-Forwarded-For')?.split(',') ?? []
+      let address = bareAddress(String(cfOf(request).clientIp ?? ''))
+      if (isAddressAllowed(trusted, address)) {
+        if (headers.get('X-Forwarded-Proto') === 'https') url.protocol = 'https:'
+      } else if (forwarded.length > 0 && !hasWarned) {
+        hasWarned = true
+        console.warn(
+          `Ignoring X-Forwarded-For from ${address}. If that is your proxy, add --proxy ${address}`,
+        )
+      }
+      // Each proxy appends the address that called it, and the client may have made up the entries before that. So we read from the right,
+      // and stop at the first address that is not a trusted proxy.
+      while (forwarded.length > 0 && isAddressAllowed(trusted, address))
+        address = bareAddress(forwarded.pop() as string)
+      headers.set('CF-Connecting-IP', address)
+      // The application's functions may read these headers too, so they must not be forgeable either.
+      headers.set('X-Forwarded-For', address)
+      headers.set('X-Forwarded-Proto', url.protocol.slice(0, -1))
+      return worker.fetch(new Request(url, new Request(request, { headers })), env, context)
+    },
+  }
+}
+
+/** Removes the port, the brackets and the IPv4-mapped prefix from an address such as `[::ffff:192.0.2.1]:4711`. */
+function bareAddress(text: string): string {
+  const [, ipv6, ipv4] = /^\[(.*)\](?::\d+)?$|^([\d.]+):\d+$/.exec(text.trim()) ?? []
+  return (ipv6 ?? ipv4 ?? text.trim()).replace(/^::ffff:(?=\d+\.)/i, '')
+}
