@@ -58,7 +58,7 @@ export class AdminApi {
     const token = findAdminToken(this.url)
     if (token === undefined)
       throw new CommandError(
-        'This command needs the admin token that the first deploy printed.',
+        'This command needs the admin token that the first deploy printed, or that `serve` saved in settings.env.',
         `For example: ${example}`,
       )
     this.#token = token

@@ -12,7 +12,15 @@
 //   worker/        the generated Worker and the copy of the site, which are replaced on each start
 //   lock           held while the server runs
 
-import { appendFileSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  appendFileSync,
+  existsSync,
+  mkdirSync,
+  readFileSync,
+  realpathSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join, resolve } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
@@ -60,9 +68,11 @@ export async function serve(project: Project, folder: string | undefined, option
   if (!(await builtSettings()).isProxyList(proxy))
     throw new CommandError(`"${proxy}" is not a list of IP addresses.`, 'For example: --proxy ::1,10.0.0.0/8')
   const site = folder && project.site(folder)
-  const data = options.data === undefined ? project.workFolder('serve') : resolve(options.data)
+  const chosen = options.data ?? project.workFolder('serve')
+  for (const name of ['worker', 'state']) mkdirSync(join(chosen, name), { recursive: true, mode: 0o700 })
+  // systemd's state folder is a symbolic link, and the bundler resolves relative imports from the real path.
+  const data = realpathSync(chosen)
   const [work, state, settingsFile] = [join(data, 'worker'), join(data, 'state'), join(data, 'settings.env')]
-  for (const path of [work, state]) mkdirSync(path, { recursive: true, mode: 0o700 })
   const lock = lockFolder(data)
   // workerd never removes expired cache entries.
   rmSync(join(state, 'cache'), { recursive: true, force: true })

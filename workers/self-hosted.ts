@@ -32,6 +32,7 @@ export function selfHosted(worker: Handler, proxies: string): Handler {
         if (headers.get('X-Forwarded-Proto') === 'https') url.protocol = 'https:'
       } else if (forwarded.length > 0 && !hasWarned) {
         hasWarned = true
+        // biome-ignore lint/suspicious/noConsole: only the operator can fix this, and the log is where they look
         console.warn(
           `Ignoring X-Forwarded-For from ${address}. If that is your proxy, add --proxy ${address}`,
         )

@@ -11,6 +11,7 @@ import { type EdgeVars, LocalEdge } from '../support/local-edge.ts'
 import { Actor, type ActorOptions } from './actor.ts'
 import type { ClientName, ClusterEvent } from './events.ts'
 import { record } from './history.ts'
+import { SelfHostedEdge } from './self-hosted.ts'
 import type { Snapshot } from './workload.ts'
 
 export interface ClusterOptions {
@@ -19,6 +20,8 @@ export interface ClusterOptions {
   readonly vars?: EdgeVars
   /** If this is above 0, the edges run in the production-like mode, and evict random idle objects at this rate. */
   readonly evictionsPerSecond?: number
+  /** If this is set, each edge runs under `waypost serve`: as one server, or as a cluster of this many nodes on an S3 bucket. */
+  readonly nodes?: number
 }
 
 /** The pass quota is raised because all clients connect from one IP address. Documents are checkpointed more often than by default. */
@@ -48,7 +51,7 @@ export class Cluster implements AsyncDisposable {
   /** The folder with the history, the edges' logs and the devices' storage. It is kept after the run, for debugging. */
   readonly folder: string
   readonly history: string
-  readonly edges: LocalEdge[] = []
+  readonly edges: (LocalEdge | SelfHostedEdge)[] = []
   readonly actors: Actor[] = []
   readonly #seed: number
   readonly #vars: EdgeVars
@@ -68,7 +71,7 @@ export class Cluster implements AsyncDisposable {
   static async start(
     name: string,
     seed: number,
-    { edges = 1, vars = {}, evictionsPerSecond = 0 }: ClusterOptions = {},
+    { edges = 1, vars = {}, evictionsPerSecond = 0, nodes }: ClusterOptions = {},
   ): Promise<Cluster> {
     const cluster = new Cluster(name, seed, vars)
     const onLog = (text: string) => appendFileSync(join(cluster.folder, 'edge.log'), text)
@@ -77,7 +80,11 @@ export class Cluster implements AsyncDisposable {
       const own = count === 0 ? {} : { PASS_SECRET: `${count}`.repeat(42).concat('A') }
       const options = { vars: { ...cluster.#vars, ...own }, entry: 'test/faults/worker.edge.ts', onLog }
       const cloud = { evictionsPerSecond, seed, plan: 'paid' } as const
-      cluster.edges.push(await LocalEdge.start({ ...options, ...(evictionsPerSecond > 0 && { cloud }) }))
+      cluster.edges.push(
+        nodes === undefined
+          ? await LocalEdge.start({ ...options, ...(evictionsPerSecond > 0 && { cloud }) })
+          : await SelfHostedEdge.start(nodes, options.vars, cluster.folder),
+      )
     }
     return cluster
   }

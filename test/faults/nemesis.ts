@@ -6,6 +6,7 @@ import type { FlakyProxy } from '../support/flaky-proxy.ts'
 import type { Actor } from './actor.ts'
 import type { Cluster } from './cluster.ts'
 import { Random } from './payloads.ts'
+import type { SelfHostedEdge } from './self-hosted.ts'
 
 /** The faults that can affect an actor's connections to the edges. */
 const NETWORK_FAULTS = {
@@ -144,6 +145,26 @@ export class Nemesis {
       process.kill(pid, 'SIGSTOP')
       await this.wait(seconds)
       process.kill(pid, 'SIGCONT')
+    })
+  }
+
+  /** Kills one node of a self-hosted cluster and deletes its disk. An empty machine then takes its place. */
+  loseNode(index: number, seconds: number): Promise<void> {
+    const node = (this.#cluster.edges[0] as SelfHostedEdge).nodes[index]!
+    return this.#fault('lose-node', this.actors, async () => {
+      await node.down('destroy')
+      await this.wait(seconds)
+      await node.up()
+    })
+  }
+
+  /** Restarts one node of a self-hosted edge with SIGTERM, as an upgrade does. */
+  restartNode(index: number): Promise<void> {
+    const node = (this.#cluster.edges[0] as SelfHostedEdge).nodes[index]!
+    return this.#fault('restart-node', this.actors, async () => {
+      const code = await node.down('terminate')
+      if (code !== 0) throw new Error(`node ${index} exited with code ${code} after SIGTERM`)
+      await node.up()
     })
   }
 

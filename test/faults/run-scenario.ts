@@ -16,6 +16,7 @@ import { divergences } from './convergence.ts'
 import type { Recorded, Violation } from './events.ts'
 import { readHistory } from './history.ts'
 import { Nemesis } from './nemesis.ts'
+import { Timeline } from './timeline.ts'
 import type { Snapshot } from './workload.ts'
 
 export interface Scenario extends ClusterOptions {
@@ -47,7 +48,8 @@ export async function runScenario(name: string, scenario: Scenario, seed: number
   const events = readHistory(cluster.history)
   const found = violations(events)
   const evictions = cluster.edges.reduce((sum, edge) => sum + edge.evictions, 0)
-  return { violations: found, counts: { ...countsOf(events), evictions }, history: cluster.history }
+  const own = scenario.nodes === undefined ? { evictions } : waitsOf(events)
+  return { violations: found, counts: { ...countsOf(events), ...own }, history: cluster.history }
 }
 
 async function play(cluster: Cluster, scenario: Scenario, nemesis: Nemesis): Promise<void> {
@@ -135,6 +137,16 @@ function countsOf(events: readonly Recorded[]): Record<string, number> {
       (event) => event.type === 'topic-missed' || (event.type === 'peer' && event.event === 'missed'),
     ),
   }
+}
+
+/** Returns how long messages, requests and mail took to be acknowledged or to fail. Unless only servers fail, this includes clients' outages. */
+function waitsOf(events: readonly Recorded[]): Record<string, number> {
+  const waits = [...new Timeline(events).calls.values()]
+    .filter(({ kind }) => ['unicast', 'request', 'mail'].includes(kind))
+    .flatMap(({ atMs, outcome }) => (outcome === undefined ? [] : Math.round(outcome.atMs - atMs)))
+    .sort((one, other) => one - other)
+  const at = (share: number) => waits[Math.ceil(share * waits.length) - 1] ?? 0
+  return { 'ms p50 wait': at(0.5), 'ms p95 wait': at(0.95), 'ms longest wait': at(1) }
 }
 
 /** Returns one line for each broken rule, with its first few violations. */

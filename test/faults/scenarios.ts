@@ -370,3 +370,49 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
     },
   },
 }
+
+const NODES = 3
+/** A cluster takes over a dead node's objects when its lease of 20 seconds has expired. */
+const TAKEOVER_SECONDS = 25
+
+/** Runs a scenario on a cluster, and keeps destroying nodes while it lasts. The first node is left to `freezeEdge`. */
+export function onCluster(scenario: Scenario): Scenario {
+  return {
+    ...scenario,
+    nodes: NODES,
+    async inject(nemesis) {
+      let isOver = false
+      const loseNodes = async () => {
+        for (let turn = 0; !isOver; turn++) {
+          await nemesis.loseNode(1 + (turn % (NODES - 1)), turn % 3 === 2 ? TAKEOVER_SECONDS : 1)
+          await nemesis.wait(TAKEOVER_SECONDS)
+        }
+      }
+      const injected = scenario.inject(nemesis).finally(() => {
+        isOver = true
+      })
+      await Promise.all([injected, loseNodes()])
+    },
+  }
+}
+
+/** Returns a scenario in which only the servers have faults, one after the other, so its waits show what such a fault costs the clients. */
+function eachNode(nodes: number, inject: (nemesis: Nemesis, index: number) => Promise<void>): Scenario {
+  return {
+    nodes,
+    actors: mixed().map((actor) => ({ callsPerSecond: 2, ...actor })),
+    async inject(nemesis) {
+      for (let index = 0; index < nodes; index++) {
+        await inject(nemesis, index)
+        await nemesis.wait(nodes > 1 ? TAKEOVER_SECONDS : 10)
+      }
+    },
+  }
+}
+
+export const SELF_HOSTED_SCENARIOS: Readonly<Record<string, Scenario>> = {
+  'server-crash': eachNode(1, (nemesis) => nemesis.killEdge(0)),
+  'server-restart': eachNode(1, (nemesis, index) => nemesis.restartNode(index)),
+  'node-loss': eachNode(NODES, (nemesis, index) => nemesis.loseNode(index, 1)),
+  'rolling-restart': eachNode(NODES, (nemesis, index) => nemesis.restartNode(index)),
+}

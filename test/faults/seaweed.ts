@@ -1,0 +1,74 @@
+// Runs SeaweedFS on loopback, as the S3 server of a self-hosted cluster. It checks signatures and supports conditional writes, which
+// workerd's leases depend on. conda-forge has it: `micromamba create -p DIR -c conda-forge seaweedfs`, then add DIR/bin to the PATH.
+
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdtempSync, openSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { freePort } from '../support/local-edge.ts'
+import { findProgram } from '../support/served-edge.ts'
+
+export interface Bucket {
+  readonly url: string
+  /** The environment variables with which workerd reaches the bucket. */
+  readonly env: Readonly<Record<string, string>>
+  stop(): Promise<void>
+}
+
+const KEYS = { accessKey: 'waypost', secretKey: 'of-no-deployment' }
+const START_MS = 120_000
+
+export async function startBucket(logFile: string): Promise<Bucket> {
+  const weed = findProgram('weed')
+  if (weed === undefined) throw new Error('SeaweedFS (`weed`) is not on the PATH; see test/faults/README.md')
+  const folder = mkdtempSync(join(tmpdir(), 'waypost-bucket-'))
+  const identities = [{ name: 'waypost', credentials: [KEYS], actions: ['Admin', 'Read', 'Write', 'List'] }]
+  writeFileSync(join(folder, 's3.json'), JSON.stringify({ identities }))
+  const options: Record<string, string | number | boolean> = {
+    dir: folder,
+    ip: '127.0.0.1',
+    'ip.bind': '127.0.0.1',
+    'master.telemetry': false,
+    'master.volumeSizeLimitMB': 256,
+    'volume.max': 32,
+    'volume.minFreeSpace': 0,
+    s3: true,
+    's3.config': join(folder, 's3.json'),
+    's3.port.iceberg': 0,
+    's3.localSocket': join(folder, 's3.sock'),
+    'filer.localSocket': join(folder, 'filer.sock'),
+  }
+  for (const part of ['master', 'volume', 'filer', 's3'])
+    for (const port of ['port', 'port.grpc']) options[`${part}.${port}`] = await freePort()
+  const log = openSync(logFile, 'a')
+  const args = Object.entries(options).map(([name, value]) => `-${name}=${value}`)
+  const child = spawn(weed, ['server', ...args], { cwd: folder, stdio: ['ignore', log, log] })
+  const exited = once(child, 'exit')
+  const kill = () => child.kill('SIGKILL')
+  process.once('exit', kill)
+  const stop = async () => {
+    process.off('exit', kill)
+    kill()
+    await exited
+    rmSync(folder, { recursive: true, force: true })
+  }
+  const endpoint = `http://127.0.0.1:${options['s3.port']}`
+  // A bucket is a folder of the filer, so writing a file creates it, and shows that the volume server is ready too.
+  const firstFile = `http://127.0.0.1:${options['filer.port']}/buckets/waypost/ready`
+  const isReady = async () =>
+    (await fetch(endpoint)) && (await fetch(firstFile, { method: 'PUT', body: 'yes' })).ok
+  for (const endMs = performance.now() + START_MS; !(await isReady().catch(() => false)); await sleep(250))
+    if (performance.now() > endMs || child.exitCode !== null) {
+      await stop()
+      throw new Error(`SeaweedFS did not start; see ${logFile}`)
+    }
+  const env = {
+    AWS_ENDPOINT_URL: endpoint,
+    AWS_REGION: 'us-east-1',
+    AWS_ACCESS_KEY_ID: KEYS.accessKey,
+    AWS_SECRET_ACCESS_KEY: KEYS.secretKey,
+  }
+  return { url: 's3://waypost/edge', env, stop }
+}

@@ -1,0 +1,246 @@
+// Tests the built `waypost serve` from the outside: its first start, a crash, the client's address, and moving data to and from it. One test
+// runs the Caddy and coturn configurations of the documentation, if those programs are installed. test/faults has the long runs.
+
+// @module-tag slow
+
+import { execFile, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { existsSync, mkdirSync, readFileSync, statSync, symlinkSync } from 'node:fs'
+import { get } from 'node:http'
+import { join } from 'node:path'
+import { json } from 'node:stream/consumers'
+import { promisify } from 'node:util'
+import { afterAll, expect, it, onTestFinished } from 'vitest'
+import { openDocument } from '../../client/documents/index.ts'
+import { root } from '../../scripts/paths.ts'
+import { body, saved, shows } from '../documents/helpers.ts'
+import { ExampleApp } from '../examples/example-app.ts'
+import { hasMailbox, openMailPeer } from '../mail/clients.ts'
+import { ADMIN_TOKEN, runCli } from '../support/cli.ts'
+import { openClient, openRoom } from '../support/clients.ts'
+import { freePort, LocalEdge } from '../support/local-edge.ts'
+import { findProgram, ServedEdge } from '../support/served-edge.ts'
+
+const app = new ExampleApp('chat')
+mkdirSync(join(app.folder, 'site'))
+app.write('site/index.html', '<h1>Hello</h1>')
+app.write(
+  'functions.js',
+  `export default { fetch: (request) => request.url.endsWith('/api/me')
+    ? Response.json({ url: request.url, address: request.headers.get('CF-Connecting-IP') })
+    : new Response(null, { status: 404 }) }`,
+)
+afterAll(() => app.remove())
+
+const cli = join(root, 'dist/cli/index.js')
+const serve = (args: readonly string[] = [], env = {}, { folder } = app) =>
+  ServedEdge.start({ folder, cli, args, env })
+const person = (url: string, identity: string) =>
+  openMailPeer(url, { identity, directory: join(app.folder, 'identities') })
+
+/** Stores a mail for an offline user, and a document. Resolves to a function that checks that the edge at some URL has both. */
+async function store(url: string, text: string): Promise<(url: string) => Promise<void>> {
+  const [ada, bob] = [await person(url, `ada-${text}`), await person(url, `bob-${text}`)]
+  await hasMailbox(bob)
+  await bob.waypost.close()
+  await ada.mail.send(text, { to: bob.id })
+  const document = await openDocument(ada.waypost, 'notes')
+  body(document).insert(0, text)
+  const invite = await document.members.invite('read')
+  await saved(document)
+  await ada.waypost.close()
+  return async (other) => {
+    await shows(await openDocument(await openClient(other), invite), text)
+    await expect.poll((await person(other, `bob-${text}`)).messages).toEqual([text])
+  }
+}
+
+/** Sends a request from the given loopback address. Linux routes all of 127.0.0.0/8. */
+async function from(
+  localAddress: string,
+  url: string,
+  headers = {},
+): Promise<{ status: number; body: unknown }> {
+  const [response] = await once(get(url, { localAddress, headers, agent: false }), 'response')
+  return { status: response.statusCode, body: await json(response) }
+}
+
+it('serves the site, keeps its secrets and data when it is killed, and stops cleanly while clients are connected', async () => {
+  await using edge = await serve(['site'])
+  const { settings } = edge
+  expect(Object.keys(settings).sort()).toEqual(['ADMIN_TOKEN', 'PASS_SECRET'])
+  expect(statSync(join(edge.data, 'settings.env')).mode & 0o077).toBe(0)
+  expect(edge.output).not.toContain(settings.ADMIN_TOKEN)
+  const page = await fetch(`${edge.origin}/some/route`, { headers: { Accept: 'text/html' } })
+  expect(await page.text()).toBe('<h1>Hello</h1>')
+  expect(await (await fetch(`${edge.url}/`)).text()).toContain('<title>')
+  const isStoredAt = await store(edge.url, 'crash')
+
+  await edge.kill()
+  // Renaming the application must not hide its data.
+  app.write('package.json', JSON.stringify({ name: 'renamed', type: 'module' }))
+  await edge.up()
+  expect(edge.settings).toEqual(settings)
+  await isStoredAt(edge.url)
+
+  const second = await app.runWith({}, 'serve', '--data', edge.data, '--listen', '127.0.0.1:0')
+  expect(second).toEqual({ ok: false, output: expect.stringContaining('Another server is using') })
+  await openRoom(edge.url, [{}, {}])
+  expect(await edge.terminate()).toBe(0)
+  await expect(fetch(edge.url)).rejects.toThrow()
+})
+
+it('limits clients by their real address, and believes forwarding headers only from a declared proxy', async () => {
+  await using edge = await serve(['--proxy', '127.0.0.2,10.0.0.0/8'], { RATE_ADDRESS_PER_SECOND: '1' })
+  const seenAs = async (peer: string, forwarded: string) => {
+    const headers = {
+      'X-Forwarded-For': forwarded,
+      'X-Forwarded-Proto': 'https',
+      'CF-Connecting-IP': '192.0.2.66',
+    }
+    const { address, url } = (await from(peer, `${edge.origin}/api/me`, headers)).body as Record<
+      string,
+      string
+    >
+    return `${address} ${url?.split(':')[0]}`
+  }
+  expect(await seenAs('127.0.0.3', '192.0.2.1')).toBe('127.0.0.3 http')
+  await expect.poll(() => edge.output).toContain('add --proxy 127.0.0.3')
+  expect(await seenAs('127.0.0.2', '192.0.2.1')).toBe('192.0.2.1 https')
+  expect(await seenAs('127.0.0.2', '192.0.2.66, 192.0.2.1:4711, 10.1.2.3')).toBe('192.0.2.1 https')
+  expect(await seenAs('127.0.0.2', '10.1.2.3, [2001:db8::1]:4711')).toBe('2001:db8::1 https')
+
+  /** Returns how many of 40 requests were refused. */
+  const flood = async (peer: string, claimed: (index: number) => string) => {
+    const requests = Array.from({ length: 40 }, (_, index) =>
+      from(peer, `${edge.url}/v1/address`, {
+        'X-Forwarded-For': claimed(index),
+        'CF-Connecting-IP': `192.0.2.${index}`,
+      }),
+    )
+    return (await Promise.all(requests)).filter(({ status }) => status === 429).length
+  }
+  expect(await flood('127.0.0.2', (index) => `198.51.100.${index}`)).toBe(0)
+  expect(await flood('127.0.0.2', (index) => `198.51.100.${index}, 203.0.113.1`)).toBeGreaterThan(0)
+  expect(await flood('127.0.0.3', (index) => `198.51.100.${index}`)).toBeGreaterThan(0)
+})
+
+it('restores backups in both directions between itself and the imitation of Cloudflare', async () => {
+  const cloud = await LocalEdge.start({ vars: { ADMIN_TOKEN }, cloud: { plan: 'paid' }, onLog: () => {} })
+  onTestFinished(() => cloud.stop())
+  await using edge = await serve([], { ADMIN_TOKEN })
+  const file = join(app.folder, 'backup.gz')
+  for (const [source, target, text] of [
+    [cloud.url, edge.url, 'out'],
+    [edge.url, cloud.url, 'back'],
+  ] as const) {
+    const isStoredAt = await store(source, text)
+    expect((await runCli(['backup', source, file])).output).toMatch(/^Saved/)
+    expect((await runCli(['restore', target, file])).output).toMatch(/^Restored [1-9]/)
+    await isStoredAt(target)
+  }
+})
+
+it("runs an application's own Worker, with a data folder behind a symbolic link as systemd creates it", async () => {
+  const own = new ExampleApp('own-worker')
+  onTestFinished(() => own.remove())
+  mkdirSync(join(own.folder, 'private/deeper/data'), { recursive: true })
+  symlinkSync('private/deeper/data', join(own.folder, 'data'))
+  await using edge = await serve([join(app.folder, 'site'), '--data', 'data'], {}, own)
+  expect(await (await fetch(`${edge.origin}/api/room`)).json()).toEqual({ name: 'visitors-all' })
+  expect(await (await fetch(edge.origin)).text()).toBe('<h1>Hello</h1>')
+  await openRoom(edge.url, [{}, {}])
+})
+
+it.each([
+  [['--proxy', 'caddy'], {}, '"caddy" is not a list of IP addresses'],
+  [['--cluster', 's3://bucket'], {}, '--cluster and --node must be used together'],
+  [['--cluster', 's3://bucket', '--node', '127.0.0.1:0', '--data', 'node'], {}, 'need the same PASS_SECRET'],
+  [[], { ROOM_PEERS_MAX: 'many' }, 'ROOM_PEERS_MAX'],
+  [[], { COUNTRIES: '!XX' }, 'COUNTRIES works only on Cloudflare'],
+  [[], { TURN_URLS: 'turn:turn.example.org' }, 'TURN_SECRET is not'],
+])('refuses to start with %j and %j', async (args, env, message) => {
+  expect(await app.runWith(env, 'serve', ...args)).toEqual({
+    ok: false,
+    output: expect.stringContaining(message),
+  })
+})
+
+/** Returns the first code block in this language on a page of the documentation. */
+const blockOf = (page: string, language: string) =>
+  readFileSync(join(root, 'docs', page), 'utf8')
+    .split(`\`\`\`${language}\n`)[1]
+    ?.split('```')[0] ?? ''
+
+function runUntilTestEnds(program: string, ...args: string[]): void {
+  const child = spawn(program, args, {
+    cwd: app.folder,
+    env: { PATH: process.env.PATH, HOME: app.folder },
+    stdio: 'ignore',
+  })
+  const exited = once(child, 'exit')
+  onTestFinished(async () => {
+    child.kill('SIGKILL')
+    await exited
+  })
+}
+
+it.runIf(['caddy', 'turnserver', 'curl'].every(findProgram))(
+  'works behind Caddy and with coturn, as documented',
+  async () => {
+    const [tlsPort, turnPort] = [await freePort(), await freePort()]
+    const origin = `https://app.example.org:${tlsPort}`
+    const settings = blockOf('guides/self-hosting.md', 'ini').replaceAll(
+      'app.example.org:3478',
+      `127.0.0.1:${turnPort}`,
+    )
+    const env = Object.fromEntries(
+      settings
+        .trim()
+        .split('\n')
+        .map((line) => line.split('=')),
+    )
+    await using edge = await serve(['site', '--proxy', '127.0.0.1'], { ...env, EDGE_ORIGINS: origin })
+
+    const turn = blockOf('operations.md', 'conf').replace(/^(tls-listening-port|cert|pkey)=.*$/gm, '')
+    app.write('turnserver.conf', turn.replace('3478', `${turnPort}`))
+    const local = [
+      '--listening-ip=127.0.0.1',
+      '--relay-ip=127.0.0.1',
+      '--pidfile=',
+      '--log-file=stdout',
+      '--userdb=turn.db',
+    ]
+    runUntilTestEnds('turnserver', '-c', join(app.folder, 'turnserver.conf'), ...local)
+    // Caddy signs the certificates itself here. `doctor` calls it as localhost, because it cannot be told where another name leads.
+    const global =
+      '{\nadmin off\nlocal_certs\nskip_install_trust\nauto_https disable_redirects\ndefault_bind 127.0.0.1\n}\n'
+    const site = blockOf('guides/self-hosting.md', 'caddyfile').replace('8787', `${edge.port}`)
+    app.write('Caddyfile', global + site.replace('app.example.org', `${origin}, localhost:${tlsPort}`))
+    runUntilTestEnds('caddy', 'run')
+
+    const authority = join(app.folder, '.local/share/caddy/pki/authorities/local/root.crt')
+    await expect.poll(() => existsSync(authority)).toBe(true)
+    const curl = [
+      '--cacert',
+      authority,
+      '--noproxy',
+      '*',
+      '--interface',
+      '127.0.0.9',
+      '--resolve',
+      `app.example.org:${tlsPort}:127.0.0.1`,
+    ]
+    const forged = ['-H', 'X-Forwarded-For: 192.0.2.66', '-H', 'CF-Connecting-IP: 192.0.2.66']
+    await expect
+      .poll(
+        async () =>
+          (await promisify(execFile)('curl', [...curl, ...forged, `${origin}/edge/v1/address`])).stdout,
+      )
+      .toBe('{"address":"127.0.0.9"}')
+    const doctor = await runCli(['doctor', `https://localhost:${tlsPort}/edge`], {
+      NODE_EXTRA_CA_CERTS: authority,
+    })
+    expect(doctor).toEqual({ code: 0, output: expect.stringMatching(/TURN +works/) })
+  },
+)
