@@ -15,10 +15,12 @@
 import {
   appendFileSync,
   existsSync,
+  globSync,
   mkdirSync,
   readFileSync,
   realpathSync,
   rmSync,
+  statSync,
   writeFileSync,
 } from 'node:fs'
 import { createRequire } from 'node:module'
@@ -55,6 +57,9 @@ const DRAIN_MS = 2_000
 /** A cluster node hands its objects over and exits by itself within eight seconds. Docker allows ten. */
 const HANDOVER_MS = 9_000
 
+/** A SQLite file of one page holds only the header, because every table needs a page of its own. */
+const EMPTY_DATABASE_BYTES = 4_096
+
 const say = (text: string) => void process.stdout.write(`${text}\n`)
 
 /** Runs until the process is told to stop. `folder` is the built site, if it should be served too. */
@@ -65,6 +70,11 @@ export async function serve(project: Project, folder: string | undefined, option
       '--cluster and --node must be used together.',
       'For example: --cluster s3://my-bucket/waypost --node 10.0.0.1:7000',
     )
+  if (!/.:\d+$/.test(listen))
+    throw new CommandError(
+      `"${listen}" is not an address with a port.`,
+      'For example: --listen 127.0.0.1:8080',
+    )
   if (!(await builtSettings()).isProxyList(proxy))
     throw new CommandError(`"${proxy}" is not a list of IP addresses.`, 'For example: --proxy ::1,10.0.0.0/8')
   const site = folder && project.site(folder)
@@ -74,8 +84,7 @@ export async function serve(project: Project, folder: string | undefined, option
   const data = realpathSync(chosen)
   const [work, state, settingsFile] = [join(data, 'worker'), join(data, 'state'), join(data, 'settings.env')]
   const lock = lockFolder(data)
-  // workerd never removes expired cache entries.
-  rmSync(join(state, 'cache'), { recursive: true, force: true })
+  if (cluster === undefined) removeLeftovers(state)
 
   const overrides = await readOverrides(settingsFile, cluster !== undefined)
   const config = await workerdConfig(project, work, site, overrides, proxy)
@@ -129,6 +138,19 @@ function lockFolder(data: string): DatabaseSync {
   }
 }
 
+/**
+ * workerd creates a database for every object that is ever used, including rooms that store nothing, and never removes it. This removes
+ * the empty ones, and the cache. It is safe only while workerd is not running.
+ */
+function removeLeftovers(state: string): void {
+  rmSync(join(state, 'cache'), { recursive: true, force: true })
+  for (const name of globSync('*/*.sqlite', { cwd: state })) {
+    const path = join(state, name)
+    // After a crash, an object's data may be only in its write-ahead log.
+    if (statSync(path).size <= EMPTY_DATABASE_BYTES && !existsSync(`${path}-wal`)) rmSync(path)
+  }
+}
+
 /** Returns the contents of the settings file, overridden by any of the edge's settings in the environment. Creates missing secrets. */
 async function readOverrides(file: string, isCluster: boolean): Promise<Vars> {
   const { SETTINGS } = await builtSettings()
@@ -177,7 +199,7 @@ export * ${main}
 export default selfHosted(worker, ${JSON.stringify(proxy)})
 `,
   )
-  const files = (project.hasWorker && site) || (config.assets && config.assets.directory)
+  const files = (project.hasWorker && site) || config.assets?.directory
   // Loopback addresses are limited too. Otherwise an undeclared proxy on this machine would switch off all limits.
   const vars: Vars = { RATE_LIMIT_LOCAL: 'on', ...config.vars, ...overrides }
   return {

@@ -71,7 +71,7 @@ export async function writeWorker(project: Project, folder: string, site?: strin
       ...own.observability,
       logs: { invocation_logs: false, ...own.observability?.logs },
     },
-    assets: site === undefined ? undefined : assets,
+    assets: site ? assets : undefined,
   }
   const path = join(folder, 'wrangler.json')
   writeFileSync(path, `${JSON.stringify(config, null, 2)}\n`)

@@ -5,7 +5,7 @@
 
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdirSync, readFileSync, statSync, symlinkSync } from 'node:fs'
+import { existsSync, globSync, mkdirSync, readFileSync, statSync, symlinkSync } from 'node:fs'
 import { get } from 'node:http'
 import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
@@ -90,6 +90,19 @@ it('serves the site, keeps its secrets and data when it is killed, and stops cle
   await expect(fetch(edge.url)).rejects.toThrow()
 })
 
+it('removes the empty databases of past rooms when it starts', async () => {
+  await using edge = await serve()
+  const files = (suffix: string) => globSync(`state/*Room/${'?'.repeat(64)}${suffix}`, { cwd: edge.data })
+  const { clients } = await openRoom(edge.url, [{}])
+  await clients[0]?.close()
+  expect(files('.sqlite')).toHaveLength(1)
+  // workerd closes the database when it evicts the idle room, which takes at least ten seconds.
+  await expect.poll(() => files('.sqlite-wal'), { timeout: 90_000 }).toEqual([])
+  await edge.terminate()
+  await edge.up()
+  expect(files('.sqlite')).toEqual([])
+})
+
 it('limits clients by their real address, and believes forwarding headers only from a declared proxy', async () => {
   await using edge = await serve(['--proxy', '127.0.0.2,10.0.0.0/8'], { RATE_ADDRESS_PER_SECOND: '1' })
   const seenAs = async (peer: string, forwarded: string) => {
@@ -154,6 +167,7 @@ it("runs an application's own Worker, with a data folder behind a symbolic link 
 
 it.each([
   [['--proxy', 'caddy'], {}, '"caddy" is not a list of IP addresses'],
+  [['--listen', '8080'], {}, 'is not an address with a port'],
   [['--cluster', 's3://bucket'], {}, '--cluster and --node must be used together'],
   [['--cluster', 's3://bucket', '--node', '127.0.0.1:0', '--data', 'node'], {}, 'need the same PASS_SECRET'],
   [[], { ROOM_PEERS_MAX: 'many' }, 'ROOM_PEERS_MAX'],
