@@ -12,8 +12,8 @@ import { bundled } from '../support/bundles.ts'
 import { cheapNodeIdsBundled } from '../support/cheap-node-ids.ts'
 import { ADMIN_TOKEN } from '../support/cli.ts'
 import { type EdgeVars, freePort, sourceConfig, TEST_VARS } from '../support/local-edge.ts'
+import { type Bucket, startBucket } from '../support/seaweed.ts'
 import { ServedEdge } from '../support/served-edge.ts'
-import { type Bucket, startBucket } from './seaweed.ts'
 
 let built: Promise<void> | undefined
 

@@ -1,5 +1,5 @@
-// Tests the built `waypost serve` from the outside: its first start, a crash, the client's address, and moving data to and from it. One test
-// runs the Caddy and coturn configurations of the documentation, if those programs are installed. test/faults has the long runs.
+// Tests the built `waypost serve` from the outside: its first start, a crash, the client's address, and moving data to and from it. Two tests
+// run the documented configurations, and are skipped without Caddy, coturn and SeaweedFS. test/faults has the long runs.
 
 // @module-tag slow
 
@@ -19,6 +19,8 @@ import { hasMailbox, openMailPeer } from '../mail/clients.ts'
 import { ADMIN_TOKEN, runCli } from '../support/cli.ts'
 import { openClient, openRoom } from '../support/clients.ts'
 import { freePort, LocalEdge } from '../support/local-edge.ts'
+import { TEST_SECRET } from '../support/passes.ts'
+import { startBucket } from '../support/seaweed.ts'
 import { findProgram, ServedEdge } from '../support/served-edge.ts'
 
 const app = new ExampleApp('chat')
@@ -180,11 +182,15 @@ it.each([
   })
 })
 
-/** Returns the first code block in this language on a page of the documentation. */
-const blockOf = (page: string, language: string) =>
+/** Returns a code block in this language on a page of the documentation. */
+const blockOf = (page: string, language: string, index = 0) =>
   readFileSync(join(root, 'docs', page), 'utf8')
-    .split(`\`\`\`${language}\n`)[1]
-    ?.split('```')[0] ?? ''
+    .split(`\`\`\`${language}\n`)
+    [index + 1]?.split('```')[0] ?? ''
+
+/** Makes Caddy sign its own certificates, stay on loopback, and leave the machine's trust store alone. */
+const CADDY_OPTIONS =
+  '{\nadmin off\nlocal_certs\nskip_install_trust\nauto_https disable_redirects\ndefault_bind 127.0.0.1\n}\n'
 
 function runUntilTestEnds(program: string, ...args: string[]): void {
   const child = spawn(program, args, {
@@ -226,11 +232,9 @@ it.runIf(['caddy', 'turnserver', 'curl'].every(findProgram))(
       '--userdb=turn.db',
     ]
     runUntilTestEnds('turnserver', '-c', join(app.folder, 'turnserver.conf'), ...local)
-    // Caddy signs the certificates itself here. `doctor` calls it as localhost, because it cannot be told where another name leads.
-    const global =
-      '{\nadmin off\nlocal_certs\nskip_install_trust\nauto_https disable_redirects\ndefault_bind 127.0.0.1\n}\n'
+    // `doctor` calls Caddy as localhost, because it cannot be told where another name leads.
     const site = blockOf('guides/self-hosting.md', 'caddyfile').replace('8787', `${edge.port}`)
-    app.write('Caddyfile', global + site.replace('app.example.org', `${origin}, localhost:${tlsPort}`))
+    app.write('Caddyfile', CADDY_OPTIONS + site.replace('app.example.org', `${origin}, localhost:${tlsPort}`))
     runUntilTestEnds('caddy', 'run')
 
     const authority = join(app.folder, '.local/share/caddy/pki/authorities/local/root.crt')
@@ -256,5 +260,44 @@ it.runIf(['caddy', 'turnserver', 'curl'].every(findProgram))(
       NODE_EXTRA_CA_CERTS: authority,
     })
     expect(doctor).toEqual({ code: 0, output: expect.stringMatching(/TURN +works/) })
+  },
+)
+
+it.runIf(['caddy', 'weed'].every(findProgram))(
+  'moves into a cluster behind Caddy, and out again after a node and its disk are lost',
+  { timeout: 300_000 },
+  async () => {
+    const bucket = await startBucket(join(app.folder, 'bucket.log'))
+    onTestFinished(bucket.stop)
+    await using single = await serve([], { ADMIN_TOKEN })
+    const env = { ...bucket.env, ADMIN_TOKEN, PASS_SECRET: TEST_SECRET, WORKERD_CLUSTER_KEY: TEST_SECRET }
+    const startNode = () =>
+      serve(['--cluster', bucket.url, '--node', '127.0.0.1:0', '--proxy', '127.0.0.1'], env)
+    await using first = await startNode()
+    const file = join(app.folder, 'cluster.gz')
+    const isStoredAt = await store(single.url, 'cluster')
+    expect((await runCli(['backup', single.url, file])).output).toMatch(/^Saved/)
+    expect((await runCli(['restore', first.url, file])).output).toMatch(/^Restored [1-9]/)
+
+    // The first node has run every object, so the second can get them only from the bucket.
+    await using second = await startNode()
+    await first[Symbol.asyncDispose]()
+    const origin = `http://127.0.0.1:${await freePort()}`
+    const ports = [first.port, second.port, await freePort()]
+    const site = blockOf('guides/self-hosting.md', 'caddyfile', 1).replace(
+      /10\.0\.0\.(\d):8787/g,
+      (_, node) => `127.0.0.1:${ports[node - 1]}`,
+    )
+    app.write('Caddyfile', CADDY_OPTIONS + site.replace('app.example.org', origin))
+    runUntilTestEnds('caddy', 'run')
+    await expect
+      .poll(async () => (await runCli(['backup', `${origin}/edge`, file])).output, { timeout: 120_000 })
+      .toMatch(/^Saved/)
+    await openRoom(`${origin}/edge`, [{}, {}])
+
+    await using last = await serve([], { ADMIN_TOKEN })
+    expect((await runCli(['restore', last.url, file])).output).toMatch(/^Restored [1-9]/)
+    await isStoredAt(last.url)
+    expect(await second.terminate()).toBe(0)
   },
 )

@@ -7,8 +7,8 @@ import { mkdtempSync, openSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { freePort } from '../support/local-edge.ts'
-import { findProgram } from '../support/served-edge.ts'
+import { freePort } from './local-edge.ts'
+import { findProgram } from './served-edge.ts'
 
 export interface Bucket {
   readonly url: string
