@@ -12,6 +12,7 @@ import {
   type FeatureHost,
   type Handle,
   hostOf,
+  oncePer,
   oncePerMicrotask,
   openHandle,
   openSuite,
@@ -39,9 +40,6 @@ export type {
 } from './api.ts'
 
 type AnyRoom = Pick<Room, 'name' | keyof Handle>
-
-/** The open agreements of each client. */
-const clients = new WeakMap<FeatureHost, Set<OpenAgreement>>()
 
 /**
  * Opens a room's agreement, founding it if the room has none. If you pass the client instead of a room, this function opens the
@@ -170,13 +168,10 @@ function networkScope(waypost: Waypost, host: FeatureHost): Omit<Scope, 'tag'> {
   }
 }
 
-function agreementsOf(host: FeatureHost): Set<OpenAgreement> {
-  const known = clients.get(host)
-  if (known !== undefined) return known
+const agreementsOf = oncePer((host: FeatureHost) => {
   const open = new Set<OpenAgreement>()
   const forEach = (act: (agreement: OpenAgreement) => void) => [...open].forEach(act)
-  clients.set(host, open)
   host.onMessage((from, bytes) => forEach((agreement) => agreement.receive(from, bytes)))
   host.links.onChange(oncePerMicrotask(() => forEach((agreement) => agreement.updateState())))
   return open
-}
+})

@@ -18,6 +18,7 @@ import {
   type Endpoint,
   type FeatureHost,
   nowMs,
+  oncePer,
   type RoomAccess,
   type WaypostStream,
 } from '../core/index.ts'
@@ -101,9 +102,6 @@ interface Peer {
   link?: HeldLink
 }
 
-/** The open rooms of each client, by name. */
-const clients = new WeakMap<FeatureHost, Map<string, Peers>>()
-
 export class Peers {
   /** Our connection id. */
   readonly self: string
@@ -134,11 +132,8 @@ export class Peers {
     this.closed.addEventListener('abort', () => clearInterval(timer))
   }
 
-  static #roomsOf(host: FeatureHost): Map<string, Peers> {
-    const known = clients.get(host)
-    if (known !== undefined) return known
+  static readonly #roomsOf = oncePer((host: FeatureHost): Map<string, Peers> => {
     const rooms = new Map<string, Peers>()
-    clients.set(host, rooms)
     host.onMessage((from, bytes) => {
       const frame = tryDecodeFrame(bytes)
       if (frame?.kind !== 'hello') return host.dropped('malformed')
@@ -157,7 +152,7 @@ export class Peers {
       await peers.#receiveStream(from, stream, frames)
     })
     return rooms
-  }
+  })
 
   /** Fires when compute or its room closes. */
   get closed(): AbortSignal {

@@ -9,6 +9,7 @@ import {
   type FeatureHost,
   hostOf,
   nowMs,
+  oncePer,
   type PeerId,
   type StreamShaper,
   type Waypost,
@@ -113,13 +114,7 @@ export function openConnections(waypost: Waypost): void {
   loaderOf(waypost)
 }
 
-const loaders = new WeakMap<Waypost, Loader>()
-
-function loaderOf(waypost: Waypost): Loader {
-  const loader = loaders.get(waypost) ?? new Loader(hostOf(waypost, 'connections'))
-  loaders.set(waypost, loader)
-  return loader
-}
+const loaderOf = oncePer((waypost: Waypost) => new Loader(hostOf(waypost, 'connections')))
 
 /** Loads the implementation when a peer sends us a frame, or when a stream transfers data during a call or a game. */
 class Loader {

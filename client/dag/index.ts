@@ -13,6 +13,7 @@ import {
   type FeatureHost,
   type Handle,
   hostOf,
+  oncePer,
   openHandle,
   openSuite,
 } from '../core/index.ts'
@@ -35,9 +36,6 @@ type AnyAgreement = Pick<Agreement, 'id' | 'members' | keyof Handle>
 
 /** How often a node compares the network state with what it observes. */
 const REPORT_INTERVAL_MS = 1_000
-
-/** The open DAGs of each client. */
-const clients = new WeakMap<FeatureHost, Set<OpenDag>>()
 
 /**
  * Opens one of an agreement's DAGs, and resolves once it has caught up with the newest decision. Only members can read it and append to it.
@@ -186,10 +184,8 @@ export async function openNetworkState(
   return Object.assign(dag, { leave })
 }
 
-function dagsOf(host: FeatureHost): Set<OpenDag> {
-  const open = clients.get(host) ?? new Set()
-  if (!clients.has(host))
-    host.onMessage((from, bytes) => open.forEach((dag) => void dag.receive(from, bytes)))
-  clients.set(host, open)
+const dagsOf = oncePer((host: FeatureHost) => {
+  const open = new Set<OpenDag>()
+  host.onMessage((from, bytes) => open.forEach((dag) => void dag.receive(from, bytes)))
   return open
-}
+})

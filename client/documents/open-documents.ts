@@ -14,6 +14,7 @@ import {
   type EdgeAccess,
   type Endpoint,
   type FeatureHost,
+  oncePer,
   REAL_TIME,
   type Waypost,
   wallClockMs,
@@ -83,8 +84,6 @@ export interface CatalogueNote {
   readonly isUnopened?: boolean
 }
 
-const byHost = new WeakMap<FeatureHost, OpenDocuments>()
-
 export class OpenDocuments {
   readonly host: FeatureHost
   syncTimer: ReturnType<typeof setTimeout> | undefined
@@ -93,11 +92,7 @@ export class OpenDocuments {
   readonly #open = new Map<SyncedDocument, OpenDocument>()
   readonly #connected = new Set<Endpoint>()
 
-  static of(host: FeatureHost): OpenDocuments {
-    const documents = byHost.get(host) ?? new OpenDocuments(host)
-    byHost.set(host, documents)
-    return documents
-  }
+  static readonly of = oncePer((host: FeatureHost): OpenDocuments => new OpenDocuments(host))
 
   private constructor(host: FeatureHost) {
     this.host = host

@@ -13,6 +13,7 @@ import {
   Listeners,
   leaseClockMs,
   nowMs,
+  oncePer,
   type SelectiveRoom,
   type Waypost,
 } from '../core/index.ts'
@@ -207,9 +208,6 @@ interface Candidate {
 const REQUEST = 0
 const REPLY = 1
 
-/** The open finders of each client, by their tags. */
-const finders = new WeakMap<FeatureHost, Map<string, Finder>>()
-
 export class Finder {
   readonly api: PeerFinder
   readonly #host: FeatureHost
@@ -277,11 +275,8 @@ export class Finder {
     }
   }
 
-  static #allOf(host: FeatureHost): Map<string, Finder> {
-    const known = finders.get(host)
-    if (known !== undefined) return known
+  static readonly #allOf = oncePer((host: FeatureHost): Map<string, Finder> => {
     const open = new Map<string, Finder>()
-    finders.set(host, open)
     host.onMessage((from, bytes) => {
       for (const finder of open.values()) finder.#receive(from, bytes)
     })
@@ -292,7 +287,7 @@ export class Finder {
       for (const finder of open.values()) finder.#close()
     })
     return open
-  }
+  })
 
   // ---- sources -------------------------------------------------------------------------------------------------------
 
@@ -414,7 +409,7 @@ export class Finder {
   #close(): void {
     if (this.#closing.signal.aborted) return
     this.#closing.abort()
-    finders.get(this.#host)?.delete(this.#key.tagText)
+    Finder.#allOf(this.#host).delete(this.#key.tagText)
     for (const timer of this.#timers) clearInterval(timer)
     this.#mdns?.close()
     this.#room?.leave()

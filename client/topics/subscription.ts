@@ -19,6 +19,7 @@ import {
   MachineRunner,
   nowMs,
   type OpenHandle,
+  oncePer,
   type Resource,
   type Waypost,
   wallClockMs,
@@ -166,7 +167,7 @@ export class Subscription {
   readonly #runner: MachineRunner<GossipInput, GossipEffect>
   readonly #publisher: Publisher
   readonly #neighbours: Neighbours
-  readonly #inboxes = new WeakMap<OpenHandle<Events>, Inbox>()
+  readonly #inboxOf = oncePer((handle: OpenHandle<Events>) => new Inbox(handle))
   /** Signature checks run sequentially, so that messages stay in order. */
   #checks: Promise<unknown> = Promise.resolve()
 
@@ -242,11 +243,7 @@ export class Subscription {
   }
 
   #eachInbox(act: (inbox: Inbox) => void): void {
-    for (const handle of [...this.#resource.handles]) {
-      const inbox = this.#inboxes.get(handle) ?? new Inbox(handle)
-      this.#inboxes.set(handle, inbox)
-      act(inbox)
-    }
+    for (const handle of [...this.#resource.handles]) act(this.#inboxOf(handle))
   }
 
   #fromRelay(frames: readonly TopicFrame[]): void {

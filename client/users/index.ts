@@ -1,6 +1,6 @@
 // The users feature as other features see it. api.ts has the functions for applications.
 
-import { type FeatureHost, hostOf, type OpenIdentity, type Waypost } from '../core/index.ts'
+import { type FeatureHost, hostOf, type OpenIdentity, oncePer, type Waypost } from '../core/index.ts'
 import { Users } from './users.ts'
 
 export type { Users }
@@ -11,14 +11,11 @@ export type DocumentMover = (
   next: OpenIdentity,
 ) => Promise<{ readonly lost: string[]; finish(successor: Waypost): Promise<void> }>
 
-const opened = new WeakMap<FeatureHost, Users>()
+const usersOfHost = oncePer((host: FeatureHost) => new Users(host))
 
 /** Returns the client's view of the user directory. It also exists for ephemeral identities and on open edges, where it finds nobody. */
 export function usersOf(waypost: Waypost): Users {
-  const host = hostOf(waypost, 'users')
-  const users = opened.get(host) ?? new Users(host)
-  opened.set(host, users)
-  return users
+  return usersOfHost(hostOf(waypost, 'users'))
 }
 
 export { request } from './requests.ts'

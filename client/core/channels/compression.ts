@@ -11,6 +11,7 @@ import { LINK_MESSAGE_BYTES_MAX } from '../../../protocol/core/link/limits.ts'
 import type { Via } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import { compress, decompress } from '../base/deflate.ts'
+import { oncePer } from '../base/once-per.ts'
 import { within } from '../base/within.ts'
 import type { ChannelOwner, ReceivedMessage } from './messages.ts'
 
@@ -25,13 +26,10 @@ const BACKLOG_BYTES_MAX = 32 * MIB
 const BACKLOG_OVERHEAD_BYTES = 256
 
 /** The work that is queued for a sending channel or for a remote endpoint. */
-const queues = new WeakMap<object, { last: Promise<unknown>; bytes: number }>()
-
-function queueOf(key: object) {
-  const queue = queues.get(key) ?? { last: Promise.resolve(), bytes: 0 }
-  queues.set(key, queue)
-  return queue
-}
+const queueOf = oncePer((): { last: Promise<unknown>; bytes: number } => ({
+  last: Promise.resolve(),
+  bytes: 0,
+}))
 
 /** Like `owner.send`, but compresses the message first. The time that this takes counts towards the timeout. */
 export async function sendCompressed(

@@ -2,6 +2,7 @@
 
 import type { On } from '../api.ts'
 import { loadFailed } from '../base/lazy-code.ts'
+import { oncePer } from '../base/once-per.ts'
 import type { Edge } from '../edge/edge.ts'
 import { type EdgeRequest, fetchFromEdge } from '../edge/edge-fetch.ts'
 import { type EdgeInfo, mayUseDiscoveredEdges } from '../edge/edge-info.ts'
@@ -57,12 +58,7 @@ export interface EdgeDirectory {
 }
 
 export function edgeDirectory(edges: Edges): EdgeDirectory {
-  const known = new WeakMap<Edge, EdgeAccess>()
-  const accessTo = (edge: Edge): EdgeAccess => {
-    const access = known.get(edge) ?? edgeAccess(edges, edge)
-    known.set(edge, access)
-    return access
-  }
+  const accessTo = oncePer((edge: Edge) => edgeAccess(edges, edge))
   return {
     get configured() {
       return edges.configured.map(accessTo)

@@ -3,6 +3,7 @@
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { CallOptions, Handle, HandleEvents } from '../api.ts'
 import { type HandleOf, OpenHandle, Shared } from '../base/handles.ts'
+import { oncePer } from '../base/once-per.ts'
 import { within } from '../base/within.ts'
 import type { FeatureHost } from './feature-host.ts'
 
@@ -38,8 +39,6 @@ interface Entry {
   readonly settings: Readonly<Record<string, unknown>>
   thing?: Promise<unknown>
 }
-
-const entriesByHost = new WeakMap<FeatureHost, Map<string, Entry>>()
 
 /**
  * Opens a handle on the thing that `key` names, and creates the thing unless it is already open.
@@ -117,14 +116,11 @@ function newResource<Events extends HandleEvents>(
   return resource
 }
 
-function entriesOf(host: FeatureHost): Map<string, Entry> {
-  const known = entriesByHost.get(host)
-  if (known !== undefined) return known
+const entriesOf = oncePer((host: FeatureHost) => {
   const entries = new Map<string, Entry>()
-  entriesByHost.set(host, entries)
   const endAll = () =>
     Promise.all([...entries.values()].map(({ resource }) => resource.end(host.signal.reason.cause)))
   host.signal.addEventListener('abort', endAll)
   host.onClose(endAll)
   return entries
-}
+})
