@@ -73,7 +73,7 @@ export async function openAgreement<Value = unknown>(
     create: async (resource) => {
       const tag = access?.password === undefined ? '' : await tagOf(host, name, access.password)
       resource.closed.throwIfAborted()
-      const scope = access === undefined ? networkScope(of as Waypost, host) : roomScope(access)
+      const scope = access === undefined ? networkScope(host) : roomScope(access)
       const agreement = new OpenAgreement(host, { ...scope, tag }, options as AgreementOptions, resource)
       agreementsOf(host).add(agreement)
       resource.closed.addEventListener('abort', () => agreementsOf(host).delete(agreement))
@@ -134,7 +134,6 @@ async function tagOf({ suite, network }: FeatureHost, room: string, password: st
 
 function roomScope(access: RoomAccess): Omit<Scope, 'tag'> {
   return {
-    waypost: access.waypost,
     name: access.name,
     endpoints: () => access.members,
     requireSend: access.requireSend,
@@ -148,19 +147,18 @@ function roomScope(access: RoomAccess): Omit<Scope, 'tag'> {
   }
 }
 
-function networkScope(waypost: Waypost, host: FeatureHost): Omit<Scope, 'tag'> {
+function networkScope(host: FeatureHost): Omit<Scope, 'tag'> {
   host.edges.forgetRefusal()
   // Joining needs no timeout of its own, because `openAgreement` has one.
   const room = host.rooms.join(NETWORK_ROOM, Number.POSITIVE_INFINITY)
   return {
-    waypost,
     name: NETWORK_ROOM,
     endpoints: () => room.members,
     enforce({ key, value }) {
       // The list is validated, because a modified client may have proposed an invalid one. With a valid list, `configure` can fail only
       // if its code cannot be loaded.
       if (key === 'supernodes')
-        configure(waypost, { supernodes: isPeerList(value) ? value : [] }).catch(
+        configure(host.waypost, { supernodes: isPeerList(value) ? value : [] }).catch(
           host.reportFailure('applying the supernodes'),
         )
     },

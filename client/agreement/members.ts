@@ -6,7 +6,7 @@ import { MEMBERS_MAX } from '../../protocol/agreement/limits.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { checkPeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { SESSION_BYTES } from '../../protocol/core/wire/frame-registry.ts'
-import { type Endpoint, hostOf, type Waypost } from '../core/index.ts'
+import type { Endpoint, FeatureHost, Waypost } from '../core/index.ts'
 import { usersOf } from '../users/index.ts'
 import type { MemberList } from './api.ts'
 
@@ -36,12 +36,11 @@ export function idsOf(waypost: Waypost, members: MemberList): Promise<[string, .
  * is in the room, or else the one that the directory saw last, or else the one that generated its identity.
  */
 export async function listOf(
-  waypost: Waypost,
+  { waypost, self, links }: FeatureHost,
   members: MemberList,
   others: readonly Endpoint[],
   ledger?: Ledger,
 ) {
-  const { self, links } = hostOf(waypost, 'agreement')
   const present = new Map<string, string>([...others, self].map(({ id, connectionId }) => [id, connectionId]))
   const ofAbsent = async (peer: string) => {
     const deviceId = links.isEdgeClosed ? await usersOf(waypost).lastDeviceOf(peer) : undefined
@@ -57,8 +56,8 @@ export async function listOf(
 }
 
 /** Resolves to true if a name from `listOf` refers to this device. An ephemeral identity has no other device. */
-export async function isThisDevice(waypost: Waypost, name: string): Promise<boolean> {
-  const { isOwnConnection } = hostOf(waypost, 'agreement').self
+export async function isThisDevice({ waypost, self }: FeatureHost, name: string): Promise<boolean> {
+  const { isOwnConnection } = self
   return (
     !isOwnConnection || (await isOwnConnection(name)) || name === nameOf(await usersOf(waypost).deviceId())
   )

@@ -30,7 +30,6 @@ import {
   lockLostError,
   type OpenHandle,
   type Resource,
-  type Waypost,
 } from '../core/index.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, Decision, Proposal } from './api.ts'
 import { Member, type Report } from './member.ts'
@@ -47,7 +46,6 @@ import {
 
 /** The room in which the members meet. */
 export interface Scope {
-  readonly waypost: Waypost
   readonly name: string
   /** A tag derived from the room's password. Empty if the room has no password. */
   readonly tag: string
@@ -188,11 +186,7 @@ export class OpenAgreement {
     const room = await roomHash(suite.hash, agreementObjectName(network, this.#scope.name, this.#scope.tag))
     const expected = this.#parts?.member.machine.ledger.founding.id ?? this.#options.id
     if (welcome.founding.length === 0 && expected === undefined) {
-      const list = await listOf(
-        this.#scope.waypost,
-        this.#options.members ?? [self.id],
-        this.#scope.endpoints(),
-      )
+      const list = await listOf(this.#host, this.#options.members ?? [self.id], this.#scope.endpoints())
       const [value, devices] = [[welcome.edge, ...list.value], list.devices]
       const draft = { agreement: room, timeMs: Date.now(), seen: 0, key: 'founding', value, devices }
       const vertex = await signVertex(suite.hash, self.key, draft)
@@ -231,7 +225,7 @@ export class OpenAgreement {
   async #hasFirstMembers({ value }: Vertex, { members }: AgreementOptions): Promise<boolean> {
     if (members === undefined) return true
     const first = (value as string[]).slice(1)
-    const expected = await idsOf(this.#scope.waypost, members)
+    const expected = await idsOf(this.#host.waypost, members)
     const found = new Set(expected.map((ids) => ids.find((id) => first.includes(id))))
     return !found.has(undefined) && found.size === first.length
   }
@@ -249,7 +243,7 @@ export class OpenAgreement {
             .catch(() => {})
       },
       report: (report) => !this.#isClosed && this.#report(member, proposals, report),
-      isThisDevice: (device) => isThisDevice(this.#scope.waypost, device),
+      isThisDevice: (device) => isThisDevice(this.#host, device),
       lostLock: () => void this.#resource.end(lockLostError()),
       failed: (cause) =>
         void this.#resource.end(new WaypostError('storage-failed', 'a vote could not be stored', { cause })),
@@ -302,6 +296,7 @@ export class OpenAgreement {
     const isMember = (peer: string) => ledger.epoch.has(peer) && !ledger.isBanned(peer)
     return {
       ...this.#scope,
+      waypost: this.#host.waypost,
       id: ledger.founding.id,
       members: () => ledger.epoch.members.filter(isMember),
       /** The other endpoints of those members that are in the room and may send. */
@@ -360,7 +355,7 @@ export class OpenAgreement {
       updateMembers: async (members, callOptions) => {
         checkMembers('updateMembers', members)
         const seen = ledger.number - 1 // A list that is decided during the lookups must count as a conflict.
-        const list = await listOf(this.#scope.waypost, members, this.#scope.endpoints(), ledger)
+        const list = await listOf(this.#host, members, this.#scope.endpoints(), ledger)
         return propose('updateMembers', { key: 'members', seen, ...list }, callOptions) as Promise<
           Decision<string[]>
         >

@@ -9,14 +9,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
 import { DHT_VALUE_BYTES_MAX } from '../../protocol/dht/limits.ts'
-import {
-  type CallOptions,
-  checkOptions,
-  type FeatureHost,
-  type Transfer,
-  type Waypost,
-  within,
-} from '../core/index.ts'
+import { type CallOptions, checkOptions, type FeatureHost, type Transfer, within } from '../core/index.ts'
 import { type DhtCalls, dhtOf } from '../dht/index.ts'
 import { vectorOf } from './calls.ts'
 import type { Peers } from './peers.ts'
@@ -55,10 +48,10 @@ export class Checkpoints {
   /** Each peer's queue of replica downloads. The downloads in a queue run one at a time. */
   readonly #downloads = new Map<string, { last: Promise<unknown>; count: number }>()
 
-  constructor(host: FeatureHost, peers: Peers, waypost: Waypost) {
+  constructor(host: FeatureHost, peers: Peers) {
     this.#host = host
     this.#peers = peers
-    this.#dht = dhtOf(waypost)
+    this.#dht = dhtOf(host.waypost)
     peers.onFrame((from, frame) => {
       if (frame.kind === 'replicate') this.#replicateFor(from, frame.cid)
       if (frame.kind !== 'replicated') return

@@ -56,7 +56,7 @@ export async function openCompute<Presence extends object>(
     yieldToChat(access.waypost, peers.closed)
     const averages = new Averages(host, peers, resource, clusters)
     const jobs = new Jobs(host, peers, resource)
-    const checkpoints = new Checkpoints(host, peers, access.waypost)
+    const checkpoints = new Checkpoints(host, peers)
     if (worker !== undefined) new WorkerPool(peers, worker, workers)
     peers.onChange(() => resource.emit('peers', peers.list))
     await peers.greet()

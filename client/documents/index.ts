@@ -90,7 +90,7 @@ export async function openDocument(
       const name = settings.url ? undefined : nameOrUrl
       const loadSharing = () => import('./sharing.ts').catch(loadFailed)
       document.useSharing(lazy(async () => (await loadSharing()).sharingOf(documents, document.id, name)))
-      void documents.syncWithPeers(document, waypost)
+      void documents.syncWithPeers(document)
       note()
       if (host.isPersistent) {
         syncLater(documents)

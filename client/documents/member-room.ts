@@ -9,7 +9,7 @@ import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { openHolder } from '../connections/index.ts'
-import { type Endpoint, hostOf, nowMs, type SelectiveRoom, setAlarm, type Waypost } from '../core/index.ts'
+import { type Endpoint, type FeatureHost, nowMs, type SelectiveRoom, setAlarm } from '../core/index.ts'
 import type { Replica } from './replica.ts'
 
 /** Number of members that a joining peer connects to. Those members forward updates to the other members. */
@@ -17,13 +17,12 @@ const LINKS_MAX = 3
 
 /** Resolves to a function that leaves the room. */
 export async function joinMemberRoom(
-  waypost: Waypost,
+  { waypost, links }: FeatureHost,
   { membership, log, id: documentId }: Replica,
   name: string,
   changed: (endpoint: Endpoint, isMember: boolean) => void,
 ): Promise<() => void> {
   const members = new Map<string, Endpoint>()
-  const { links } = hostOf(waypost, 'documents')
   const departed = new Map<string, Endpoint>()
   let isInterrupted = false
   const forgetDeparted = () => {

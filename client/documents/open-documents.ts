@@ -16,7 +16,6 @@ import {
   type FeatureHost,
   oncePer,
   REAL_TIME,
-  type Waypost,
   wallClockMs,
 } from '../core/index.ts'
 import { FOLDERS } from './device-log.ts'
@@ -208,10 +207,10 @@ export class OpenDocuments {
   }
 
   /** Starts syncing an open document with other tabs and with peers. */
-  async syncWithPeers(document: SyncedDocument, waypost: Waypost): Promise<void> {
+  async syncWithPeers(document: SyncedDocument): Promise<void> {
     const opened = this.#open.get(document)
     if (opened === undefined) return
-    opened.links = await PeerLinks.open(waypost, opened.replica)
+    opened.links = await PeerLinks.open(this.host, opened.replica)
     if (!this.#open.has(document)) return opened.links?.close()
     for (const endpoint of this.#connected) opened.links?.peerChanged(endpoint, true)
     opened.links?.joinRoomIfShared()

@@ -8,12 +8,11 @@ import { concat, equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { deriveDocumentKey } from '../../protocol/documents/crypto/keys.ts'
-import { type Endpoint, type FeatureHost, hostOf, type Waypost } from '../core/index.ts'
+import type { Endpoint, FeatureHost } from '../core/index.ts'
 import type { SyncPeer } from './peer-sync.ts'
 import type { Replica } from './replica.ts'
 
 export class PeerLinks {
-  readonly #waypost: Waypost
   readonly #host: FeatureHost
   readonly #replica: Replica
   /** The peers that we have a link to, by connection id. */
@@ -28,16 +27,13 @@ export class PeerLinks {
   #leaveRoom: Promise<(() => void) | undefined> | undefined
 
   /** Resolves to undefined if this client does not have the document's key. */
-  static async open(waypost: Waypost, replica: Replica): Promise<PeerLinks | undefined> {
+  static async open(host: FeatureHost, replica: Replica): Promise<PeerLinks | undefined> {
     await replica.log.idle
     const firstKey = replica.membership.epochs[0]?.readKey
-    const { suite } = hostOf(waypost, 'documents')
-    return firstKey && new PeerLinks(waypost, replica, await deriveDocumentKey(suite, firstKey, 'room'))
+    return firstKey && new PeerLinks(host, replica, await deriveDocumentKey(host.suite, firstKey, 'room'))
   }
 
-  private constructor(waypost: Waypost, replica: Replica, tag: Uint8Array) {
-    const host = hostOf(waypost, 'documents')
-    this.#waypost = waypost
+  private constructor(host: FeatureHost, replica: Replica, tag: Uint8Array) {
     this.#host = host
     this.#replica = replica
     this.#tag = tag
@@ -103,7 +99,7 @@ export class PeerLinks {
     this.#leaveRoom ??= import('./member-room.ts')
       .then((code) =>
         code.joinMemberRoom(
-          this.#waypost,
+          this.#host,
           this.#replica,
           toBase64url(this.#tag).slice(0, 22),
           (endpoint, isMember) => this.#memberChanged(endpoint, isMember),

@@ -45,7 +45,7 @@ export async function openTopic<Message = unknown>(
     create: async (resource) => {
       const [found, ed25519] = await Promise.all([cipher, openEd25519()])
       resource.closed.throwIfAborted()
-      return new Subscription(waypost, name, found, ed25519, options, resource).opened
+      return new Subscription(host, name, found, ed25519, options, resource).opened
     },
     api: (subscription, handle) => subscription.apiOf(handle),
   }) as Promise<Topic<Message>>

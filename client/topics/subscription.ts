@@ -15,13 +15,11 @@ import {
   type FeatureSocket,
   type FeatureSocketOptions,
   type Handle,
-  hostOf,
   MachineRunner,
   nowMs,
   type OpenHandle,
   oncePer,
   type Resource,
-  type Waypost,
   wallClockMs,
 } from '../core/index.ts'
 import type { Topic, TopicEvents, TopicMessageInfo, TopicOptions, TopicSendOptions } from './api.ts'
@@ -172,14 +170,13 @@ export class Subscription {
   #checks: Promise<unknown> = Promise.resolve()
 
   constructor(
-    waypost: Waypost,
+    host: FeatureHost,
     name: string,
     cipher: TopicCipher,
     ed25519: Ed25519,
     options: TopicOptions<unknown>,
     resource: Resource<Events>,
   ) {
-    const host = hostOf(waypost, 'topics')
     this.#host = host
     this.#name = name
     this.#resource = resource
@@ -199,7 +196,7 @@ export class Subscription {
     this.#gossip = new Gossip({ settings, random: Math.random })
     this.#runner = new MachineRunner(this.#gossip, (effect) => this.#perform(effect))
     this.#neighbours = new Neighbours({
-      waypost,
+      waypost: host.waypost,
       name: `topics/${cipher.tag}/${name}`,
       closed: closing.signal,
       dispatch: (input) => this.#runner.dispatch(input),
