@@ -9,7 +9,14 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
 import { DHT_VALUE_BYTES_MAX } from '../../protocol/dht/limits.ts'
-import { type CallOptions, checkOptions, type FeatureHost, type Transfer, within } from '../core/index.ts'
+import {
+  type CallOptions,
+  checkOptions,
+  type FeatureHost,
+  type Transfer,
+  within,
+  withLock,
+} from '../core/index.ts'
 import { type DhtCalls, dhtOf } from '../dht/index.ts'
 import { vectorOf } from './calls.ts'
 import type { Peers } from './peers.ts'
@@ -178,8 +185,7 @@ export class Checkpoints {
       throw new RangeError(
         'this checkpoint is small enough for the edge to store, so peers do not replicate it',
       )
-    const unlock = await storage.lock('checkpoints')
-    try {
+    return withLock(storage, 'checkpoints', async () => {
       const stored = await this.#list()
       const sizeOf = (list: readonly StoredCheckpoint[]) => list.reduce((sum, [, , size]) => sum + size, 0)
       const used = ([, one]: StoredCheckpoint) =>
@@ -193,9 +199,7 @@ export class Checkpoints {
       if (!stored.some(([other]) => other === cid)) stored.push([cid, owner, bytes.length])
       await storage.commit(new Map([['checkpoints', encodeCbor(stored, 'checkpoints')]]))
       return cid
-    } finally {
-      unlock()
-    }
+    })
   }
 
   /** Returns the stored checkpoints, oldest first. */

@@ -12,6 +12,7 @@ import { type BlockName, blockText } from '../../protocol/dht/block-exchange/fra
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import type { HashCode } from '../../protocol/dht/types.ts'
 import type { Storage } from '../core/index.ts'
+import { withLock } from '../core/index.ts'
 import { type ContentAddress, tryAddress } from './cids.ts'
 import type { Block, FileTree } from './unixfs.ts'
 
@@ -178,14 +179,8 @@ export class BlockStore {
   }
 
   /** Runs `work` under a lock that all browser tabs of this identity share, after reloading what the other tabs have stored. */
-  async #withLock<T>(work: () => Promise<T>): Promise<T> {
-    const release = await this.#storage.lock('contents')
-    try {
-      await this.#load()
-      return await work()
-    } finally {
-      release()
-    }
+  #withLock<T>(work: () => Promise<T>): Promise<T> {
+    return withLock(this.#storage, 'contents', () => this.#load().then(work))
   }
 
   /** Rebuilds the index, deleting content that has expired or whose write was interrupted. */

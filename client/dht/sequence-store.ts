@@ -12,6 +12,7 @@ import { bigU64 } from '../../protocol/dht/records/layout.ts'
 import { compareRecords } from '../../protocol/dht/records/precedence.ts'
 import { expiryOf, type SignedRecord, type Verified } from '../../protocol/dht/types.ts'
 import type { Storage } from '../core/index.ts'
+import { withLock } from '../core/index.ts'
 
 /**
  * Maximum number of entries in a 10 KiB storage page. When a page is full, its least recently used entry is evicted. The store has
@@ -91,17 +92,14 @@ export class SequenceStore {
 
   /** Merges the page with what other browser tabs have stored, keeping the higher sequence numbers, and writes it back. */
   async #save(pageKey: string, page: Page): Promise<void> {
-    const release = await this.#storage.lock(pageKey)
-    try {
+    await withLock(this.#storage, pageKey, async () => {
       for (const [name, stored] of await this.#read(pageKey)) {
         const known = page.get(name)
         if (known === undefined ? page.size < SEQUENCES_PER_PAGE_MAX : known.sequence < stored.sequence)
           page.set(name, stored)
       }
       await this.#storage.commit(new Map([[pageKey, t.encode(PAGE, [...page.values()])]]))
-    } finally {
-      release()
-    }
+    })
   }
 }
 

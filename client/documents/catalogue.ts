@@ -12,7 +12,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DAY_MS, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { parseDocumentFrame, SYNC_ITEM_BYTES } from '../../protocol/documents/frames.ts'
 import { SYNC_DOCUMENTS_MAX } from '../../protocol/documents/limits.ts'
-import { responseError } from '../core/index.ts'
+import { responseError, withLock } from '../core/index.ts'
 import type { ListedDocument, ListListener } from './api.ts'
 import { FOLDERS } from './device-log.ts'
 import { formatUrl, privateAccess, sharedAccess, urlAccess } from './document-access.ts'
@@ -125,8 +125,7 @@ function listOf({ items, unopened }: Contents): ListedDocument[] {
  */
 export async function syncClosedDocuments(documents: OpenDocuments): Promise<void> {
   const { storage } = documents.host
-  const release = await storage.lock('sync')
-  try {
+  await withLock(storage, 'sync', async () => {
     const { items } = await readCatalogue(documents, SYNC_TIMEOUT_MS)
     const unsent = new Set((await storage.list(FOLDERS.pending)).map(([key]) => key.split('/')[1] ?? ''))
     const savesData = (globalThis.navigator as { connection?: { saveData?: boolean } })?.connection?.saveData
@@ -140,9 +139,7 @@ export async function syncClosedDocuments(documents: OpenDocuments): Promise<voi
       for (const [index, name] of batch.entries())
         if (hasChanges[index] || unsent.has(name)) await syncDocument(documents, name, items.get(name))
     }
-  } finally {
-    release()
-  }
+  })
 }
 
 /** Syncs the catalogue, for at most `timeoutMs`, and resolves to its contents. With 0, it reads only this device's copy. */

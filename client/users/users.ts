@@ -14,7 +14,7 @@ import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { PEER_ID_BYTES, type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { EnrolRequest, UserEntry, UserRecord } from '../../protocol/users/directory.ts'
-import { checkOptions, type EdgeAccess, type FeatureHost, leaseClockMs } from '../core/index.ts'
+import { checkOptions, type EdgeAccess, type FeatureHost, leaseClockMs, withLock } from '../core/index.ts'
 import { request } from './requests.ts'
 import { publishedKeys } from './sealing-key.ts'
 
@@ -111,14 +111,11 @@ export class Users {
     const { storage, suite } = this.#host
     const known = await storage.get('device')
     if (known !== undefined) return known
-    const unlock = await storage.lock('device')
-    try {
+    return withLock(storage, 'device', async () => {
       const key = (await storage.get('device')) ?? suite.random(PEER_ID_BYTES)
       await storage.commit(new Map([['device', key]]))
       return key
-    } finally {
-      unlock()
-    }
+    })
   }
 
   /** Removes a device at all edges, and resolves to whether any of them had listed it. This client stays open, even if it is that device. */

@@ -63,3 +63,13 @@ export function storageBelow(storage: Storage, folder: string, outside?: RegExp)
     fence: async (name, onLost) => below(await storage.fence(folder + name, onLost)),
   }
 }
+
+/** Runs `work` while holding the lock `name`, which excludes the other tabs and processes of this identity. */
+export async function withLock<Result>(
+  storage: Storage,
+  name: string,
+  work: () => Promise<Result>,
+): Promise<Result> {
+  const unlock = await storage.lock(name)
+  return work().finally(unlock)
+}
