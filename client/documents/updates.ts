@@ -1,6 +1,7 @@
 // Applies and merges Yjs updates, and tracks which insertions and deletions they contain.
 
 import * as Y from 'yjs'
+import { firstIndex } from '../../protocol/core/base/binary-search.ts'
 
 /**
  * An entry that deletes types nested deeper than this is treated as empty. Yjs deletes recursively, and
@@ -134,15 +135,4 @@ export class Coverage {
 /** Returns the index of the first range that ends at this clock or later. */
 function firstReaching(ranges: Ranges, clock: number): number {
   return firstIndex(ranges.length, (index) => (ranges[index]?.[1] ?? 0) >= clock)
-}
-
-/** Binary search for the first index at which the condition holds. Returns `length` if there is none. */
-function firstIndex(length: number, condition: (index: number) => boolean): number {
-  let [low, high] = [0, length]
-  while (low < high) {
-    const middle = (low + high) >> 1
-    if (condition(middle)) high = middle
-    else low = middle + 1
-  }
-  return low
 }

@@ -1,6 +1,7 @@
 // The swarms that one tracker object holds. This class counts their members and chooses who receives each offer and answer.
 // A member's socket may be in another object.
 
+import { firstIndex } from '../../core/base/binary-search.ts'
 import { TRACKER_WARM_UP } from './limits.ts'
 import type { Membership, SwarmRequest } from './requests.ts'
 
@@ -131,12 +132,6 @@ class Swarm {
 
   /** Returns the socket's index in the sorted list, or the index at which it would be inserted. */
   #indexOf(socket: SocketId): number {
-    let [low, high] = [0, this.size]
-    while (low < high) {
-      const middle = (low + high) >>> 1
-      if ((this.#members[middle] as Member).socket < socket) low = middle + 1
-      else high = middle
-    }
-    return low
+    return firstIndex(this.size, (index) => (this.#members[index] as Member).socket >= socket)
   }
 }

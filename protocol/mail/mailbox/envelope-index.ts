@@ -1,6 +1,7 @@
 // An in-memory index of a mailbox's envelopes, by id and by priority in `seq` order. It holds only metadata, and takes 2 MB for
 // 10,000 envelopes.
 
+import { firstIndex } from '../../core/base/binary-search.ts'
 import type { Priority } from '../../core/base/priority-queue.ts'
 import { ENVELOPE_ID_BYTES } from '../frames.ts'
 import { Usage } from './put-limits.ts'
@@ -73,11 +74,5 @@ export function keyOf(id: Uint8Array): string {
 
 /** Returns the position of the first envelope with a higher `seq`. */
 function indexAfter(queue: readonly EnvelopeHead[], seq: number): number {
-  let [low, high] = [0, queue.length]
-  while (low < high) {
-    const middle = (low + high) >>> 1
-    if ((queue[middle] as EnvelopeHead).seq <= seq) low = middle + 1
-    else high = middle
-  }
-  return low
+  return firstIndex(queue.length, (index) => (queue[index] as EnvelopeHead).seq > seq)
 }
