@@ -1,5 +1,7 @@
 // Maps the URL fragment to one of the dashboard's pages.
 
+import { unlessThrown } from '../protocol/core/base/unless-thrown.ts'
+
 export interface Page {
   /** Called when the page is shown. `rest` is the decoded part of the URL fragment that follows the page's name. */
   show(rest: string): void
@@ -30,9 +32,5 @@ export const addressOf = (page: PageName, rest: string): string =>
   rest === '' ? `#${page}` : `#${page}/${encodeURIComponent(rest)}`
 
 function decoded(text: string): string {
-  try {
-    return decodeURIComponent(text)
-  } catch {
-    return text // Invalid percent-encoding.
-  }
+  return unlessThrown(() => decodeURIComponent(text)) ?? text // The percent-encoding may be invalid.
 }

@@ -10,10 +10,11 @@
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { LOG_START, type LogEntry, type LogPosition } from '../../protocol/documents/entry.ts'
 import { BLOB_BYTES_MAX, LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import { type Entry, oncePerMicrotask, type Storage } from '../core/index.ts'
-import { attempt, Coverage, harmfulUpdates, mergeInHalves } from './updates.ts'
+import { Coverage, harmfulUpdates, mergeInHalves } from './updates.ts'
 
 export interface LogRow extends LogPosition {
   /** The log's digest before this entry. Undefined for a checkpoint. */
@@ -281,6 +282,6 @@ function containsAll(update: Uint8Array, batch: readonly PendingUpdate[]): boole
  * cause.
  */
 function merged(batch: readonly PendingUpdate[]): Uint8Array | undefined {
-  const update = attempt(() => mergeInHalves(batch.map((pending) => pending.update)))
+  const update = unlessThrown(() => mergeInHalves(batch.map((pending) => pending.update)))
   return update && containsAll(update, batch) ? update : undefined
 }

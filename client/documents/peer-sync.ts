@@ -9,12 +9,12 @@
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { encodeLogEntry, type LogEntry, needsSendRight } from '../../protocol/documents/entry.ts'
 import { INVITATION_LIFETIME_MS } from '../../protocol/documents/limits.ts'
 import type { Membership } from './membership.ts'
 import type { DocumentPresence } from './presence.ts'
-import { attempt } from './updates.ts'
 
 export interface SyncPeer {
   /**
@@ -119,7 +119,7 @@ export class PeerSync {
     const state = this.#peers.get(peer)
     if (state === undefined || this.#roleOf(peer) === undefined) return
     const message = decodeCbor(bytes)[0] as Message
-    if (!attempt(() => isWellFormed(message))) throw new WireError('bad-value')
+    if (!unlessThrown(() => isWellFormed(message))) throw new WireError('bad-value')
     if ('stateVector' in message) {
       Object.assign(state, { version: message.version, isOffline: message.isOffline })
       if (message.kind === 'hello') this.greet(peer, 'answer')

@@ -10,9 +10,9 @@ import {
 } from 'y-protocols/awareness'
 import type { Doc } from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
+import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { LIVE_PERIOD_MS } from '../../protocol/documents/limits.ts'
 import type { Time } from '../core/index.ts'
-import { attempt } from './updates.ts'
 
 type AwarenessChanges = Readonly<Record<'added' | 'updated' | 'removed', number[]>>
 /** The address of a socket at the edge, or the connection id of a linked peer. */
@@ -41,7 +41,7 @@ export class DocumentPresence {
 
   /** Throws a WireError if the update is malformed. Any other error is from a listener. */
   receive(sender: Sender, update: Uint8Array): void {
-    if (!attempt(() => modifyAwarenessUpdate(update, () => null))) throw new WireError('bad-value')
+    if (!unlessThrown(() => modifyAwarenessUpdate(update, () => null))) throw new WireError('bad-value')
     applyAwarenessUpdate(this.awareness, update, [sender])
   }
 

@@ -10,6 +10,7 @@
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import { type DocumentFrame, documentFrame } from '../../protocol/documents/frames.ts'
 import { LIVE_BYTES_MAX, LIVE_PERIOD_MS } from '../../protocol/documents/limits.ts'
@@ -20,7 +21,7 @@ import { LogSync, type SyncPorts } from './log-sync.ts'
 import { type DocumentAccess, Membership } from './membership.ts'
 import { PeerSync, type SyncPeer } from './peer-sync.ts'
 import { DocumentPresence, throttle } from './presence.ts'
-import { applyUpdates, attempt, Coverage, mergeInHalves } from './updates.ts'
+import { applyUpdates, Coverage, mergeInHalves } from './updates.ts'
 
 /** The average interval between sweep requests, across all clients of a document. */
 const DOCUMENT_SWEEP_MS = 15_000
@@ -106,7 +107,9 @@ export class Replica {
       device,
       adoption: this.#adoption,
       difference: () =>
-        this.isDamaged ? undefined : attempt(() => Y.encodeStateAsUpdate(doc, device.coverage.stateVector)),
+        this.isDamaged
+          ? undefined
+          : unlessThrown(() => Y.encodeStateAsUpdate(doc, device.coverage.stateVector)),
       apply: (logged) => this.#apply(logged, 'edge'),
       live: (frame) => this.#enqueue('in', () => this.#receiveLive(frame)),
       lost: () => this.#enqueue('in', async () => this.#lost()),

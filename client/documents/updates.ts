@@ -2,6 +2,7 @@
 
 import * as Y from 'yjs'
 import { firstIndex } from '../../protocol/core/base/binary-search.ts'
+import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 
 /**
  * An entry that deletes types nested deeper than this is treated as empty. Yjs deletes recursively, and
@@ -9,22 +10,13 @@ import { firstIndex } from '../../protocol/core/base/binary-search.ts'
  */
 const DELETED_DEPTH_MAX = 1_000
 
-/** Calls `run`, and returns undefined if it throws. An update from a malicious writer can make Yjs throw. */
-export function attempt<Result>(run: () => Result): Result | undefined {
-  try {
-    return run()
-  } catch {
-    return undefined
-  }
-}
-
 /**
  * Applies updates in one transaction, skipping those that Yjs rejects. Throws if an observer throws or the
  * transaction cannot finish.
  */
 export function applyUpdates(doc: Y.Doc, updates: readonly Uint8Array[], origin?: unknown): void {
   const apply = () => {
-    for (const update of updates) attempt(() => Y.applyUpdate(doc, update))
+    for (const update of updates) unlessThrown(() => Y.applyUpdate(doc, update))
   }
   Y.transact(doc, apply, origin, false)
 }
@@ -41,7 +33,7 @@ export function mergeLog(updates: readonly Uint8Array[]): Uint8Array | undefined
   doc.on('afterTransaction', () => {
     isTooDeep = [...doc.store.clients.values()].some((structs) => structs.some(isDeepDeletion))
   })
-  return attempt(() => {
+  return unlessThrown(() => {
     applyUpdates(doc, updates)
     return isTooDeep ? undefined : Y.encodeStateAsUpdate(doc)
   })
@@ -84,7 +76,7 @@ export class Coverage {
 
   /** Returns undefined if Yjs cannot decode the update, or if it has an empty struct, which would damage a Y.Doc. */
   static of(update: Uint8Array): Coverage | undefined {
-    const decoded = attempt(() => Y.decodeUpdate(update))
+    const decoded = unlessThrown(() => Y.decodeUpdate(update))
     if (decoded === undefined || decoded.structs.some(({ length }) => length === 0)) return undefined
     const coverage = new Coverage()
     for (const struct of decoded.structs)

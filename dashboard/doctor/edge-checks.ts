@@ -6,6 +6,7 @@ import { readChallenge } from '../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../protocol/core/admission/limits.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
+import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import { joinSubprotocols } from '../../protocol/core/room/upgrade-headers.ts'
 import {
@@ -137,12 +138,8 @@ function pingThrough(path: string, subprotocols: string[]): Promise<SocketTimes 
   const url = new URL(path, location.href)
   url.protocol = url.protocol === 'https:' ? 'wss:' : 'ws:'
   return new Promise((resolve) => {
-    let socket: WebSocket
-    try {
-      socket = new WebSocket(url, subprotocols)
-    } catch {
-      return resolve(undefined)
-    }
+    const socket = unlessThrown(() => new WebSocket(url, subprotocols))
+    if (socket === undefined) return resolve(undefined)
     const startedAtMs = performance.now()
     let openMs = 0
     let pingedAtMs = 0

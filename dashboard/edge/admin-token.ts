@@ -1,6 +1,8 @@
 // Keeps the admin token in memory, and in sessionStorage if the visitor asks for that.
 // The token travels only in a header, never in a URL.
 
+import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
+
 const STORAGE_KEY = 'waypost-admin-token'
 
 /**
@@ -39,9 +41,5 @@ export const adminToken = {
 }
 
 function stored(): string | undefined {
-  try {
-    return (HAS_OWN_ORIGIN && sessionStorage.getItem(STORAGE_KEY)) || undefined
-  } catch {
-    return undefined
-  }
+  return (HAS_OWN_ORIGIN && unlessThrown(() => sessionStorage.getItem(STORAGE_KEY))) || undefined
 }

@@ -1,6 +1,7 @@
 // Parses the key in a request path, which may be a CID, a PeerId or a bare multihash.
 
 import { CID } from 'multiformats/cid'
+import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { isPeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import { BLAKE3, type HashCode, type Key, SHA2_256 } from '../../protocol/dht/types.ts'
@@ -21,9 +22,5 @@ export function namedKey(text: string): NamedKey | undefined {
 }
 
 export function cidOf(text: string): CID | undefined {
-  try {
-    return CID.parse(text)
-  } catch {
-    return undefined
-  }
+  return unlessThrown(() => CID.parse(text))
 }

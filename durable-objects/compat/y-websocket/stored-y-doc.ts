@@ -5,6 +5,7 @@ import { eq } from 'drizzle-orm'
 import { applyUpdate, Doc, encodeStateAsUpdate, encodeStateVector, mergeUpdates, transact } from 'yjs'
 import { DOCUMENT_WEIGHT_MAX } from '../../../protocol/compat/y-websocket/limits.ts'
 import { KIB, MIB } from '../../../protocol/core/base/units.ts'
+import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
 import type { Amount } from '../../../protocol/core/edge/budget/machine.ts'
 import { Tables } from '../../core/tables.ts'
 import { migrations } from './migrations/index.ts'
@@ -205,12 +206,4 @@ function integrate(doc: Doc, updates: readonly Uint8Array[]): Applied {
   doc.store.pendingStructs = null
   doc.store.pendingDs = null
   return { change, hasGap }
-}
-
-function unlessThrown<Value>(run: () => Value): Value | undefined {
-  try {
-    return run()
-  } catch {
-    return undefined
-  }
 }

@@ -3,6 +3,7 @@
 
 import { base58btc } from 'multiformats/bases/base58'
 import { decode } from 'multiformats/hashes/digest'
+import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 import { ipnsKey } from '../../../protocol/dht/crypto/record-signature.ts'
 import {
@@ -244,13 +245,7 @@ function nameOf(text: string): Uint8Array | undefined {
 
 /** Returns true if the text is an IPFS peer id, either as the CID of a libp2p key or as a base58 multihash. */
 function isPeerOfIpfs(text: string): boolean {
-  if (nameOf(text) !== undefined) return true
-  try {
-    decode(base58btc.baseDecode(text))
-    return true
-  } catch {
-    return false
-  }
+  return (nameOf(text) ?? unlessThrown(() => decode(base58btc.baseDecode(text)))) !== undefined
 }
 
 async function findClosestPeers(c: EdgeContext): Promise<Response> {
