@@ -3,8 +3,8 @@
 // There is no timer: an expired or silent socket is closed the next time the object uses it.
 
 import type { SocketCaller } from '../../protocol/core/access/socket-caller.ts'
+import { type JsonFields, parseJsonFields } from '../../protocol/core/base/json.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
-import { type JsonFields, parseJsonFields } from '../../protocol/core/edge/compat/json.ts'
 import { COPIES_RATE, FLOOD, type SocketLimits } from '../../protocol/core/edge/compat/limits.ts'
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
 import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'

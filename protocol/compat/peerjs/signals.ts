@@ -1,8 +1,8 @@
 // The messages and limits of the PeerJS protocol, and the mapping from ids to shards.
 
+import { type JsonFields, jsonFields } from '../../core/base/json.ts'
 import { shardOf } from '../../core/base/names.ts'
 import { MIB } from '../../core/base/units.ts'
-import { type JsonFields, jsonFields } from '../../core/edge/compat/json.ts'
 import { ECHOED_ID_LENGTH_MAX, SIGNALING_LIMITS } from '../../core/edge/compat/limits.ts'
 
 const PEERJS_SHARDS = 16

@@ -1,8 +1,8 @@
 // Parses the frames of WebTorrent tracker clients. The object that holds a socket stores that socket's swarm memberships, and turns each
 // frame into a request for the object that holds the swarm.
 
+import { type JsonFields, jsonFields } from '../../core/base/json.ts'
 import { type Random, randomU32 } from '../../core/base/machine-interface.ts'
-import { type JsonFields, jsonFields } from '../../core/edge/compat/json.ts'
 import { ECHOED_ID_LENGTH_MAX } from '../../core/edge/compat/limits.ts'
 import { TRACKER_WARM_UP } from './limits.ts'
 

@@ -1,6 +1,6 @@
 // The signaling frames of y-webrtc, which are JSON text. A topic is the name of a room.
 
-import { jsonFields } from '../../core/edge/compat/json.ts'
+import { jsonFields } from '../../core/base/json.ts'
 import { ECHOED_ID_LENGTH_MAX, SIGNALING_LIMITS, type SocketLimits } from '../../core/edge/compat/limits.ts'
 
 export const Y_WEBRTC_LIMITS: SocketLimits = { ...SIGNALING_LIMITS, socketsMax: 10_000 }

@@ -1,5 +1,7 @@
 // Parsers for settings with structured values. Each returns undefined if the value is invalid.
 
+import { parseJsonFields } from '../../../protocol/core/base/json.ts'
+import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
 import { type IceServer, parseIceServers } from '../../../protocol/core/edge/bootstrap.ts'
 import { isRegion, type Region } from '../../../protocol/core/edge/regions.ts'
 
@@ -46,17 +48,10 @@ export function parseCents(text: string): number | undefined {
 
 export function parseHeaders(name: string, text: string): Readonly<Record<string, string>> {
   if (text === '') return {}
-  const wrong = new RangeError(`${name} must be JSON: an object of header names and their values`)
-  let value: unknown
-  try {
-    value = JSON.parse(text)
-    new Headers(value as Record<string, string>)
-  } catch {
-    throw wrong
-  }
-  if (typeof value !== 'object' || value === null || Array.isArray(value)) throw wrong
-  if (!Object.values(value).every((each) => typeof each === 'string')) throw wrong
-  return value as Record<string, string>
+  const headers = parseJsonFields(text) as Record<string, string> | undefined
+  const hasTexts = headers !== undefined && Object.values(headers).every((each) => typeof each === 'string')
+  if (hasTexts && unlessThrown(() => new Headers(headers))) return headers
+  throw new RangeError(`${name} must be JSON: an object of header names and their values`)
 }
 
 export const TURN_API_BASE = 'https://rtc.live.cloudflare.com/v1'

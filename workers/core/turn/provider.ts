@@ -2,10 +2,10 @@
 
 import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toHex } from '../../../protocol/core/base/encoding.ts'
+import { parseJsonFields } from '../../../protocol/core/base/json.ts'
 import { readStream } from '../../../protocol/core/base/read-stream.ts'
 import { rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
 import { type IceServer, parseIceServers } from '../../../protocol/core/edge/bootstrap.ts'
-import { parseJsonFields } from '../../../protocol/core/edge/compat/json.ts'
 import type { Region } from '../../../protocol/core/edge/regions.ts'
 import { relayScore } from '../../../protocol/core/edge/relay-score.ts'
 import { TURN_UPSTREAM_BYTES_MAX, TURN_UPSTREAM_MS } from '../../../protocol/core/edge/turn/limits.ts'

@@ -2,8 +2,8 @@
 // JSON.
 
 import { fromBase64url, toBase64url } from '../../base/encoding.ts'
+import { parseJsonFields } from '../../base/json.ts'
 import { KIB, MIB } from '../../base/units.ts'
-import { parseJsonFields } from '../compat/json.ts'
 
 /** The maximum length of one event, enough for a 1.5 MiB message in base64url. A longer event closes the tunnel. */
 export const TUNNEL_EVENT_LENGTH_MAX = 2 * MIB

@@ -1,4 +1,4 @@
-// Reads the JSON frames of other libraries' clients.
+// Reads JSON objects from untrusted text.
 
 export type JsonFields = Readonly<Record<string, unknown>>
 
