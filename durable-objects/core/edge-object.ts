@@ -2,10 +2,12 @@
 // traced socket, the object exports the span itself. For a traced RPC call, it returns its timing to the Worker instead.
 
 import { DurableObject } from 'cloudflare:workers'
+import { parseJsonFields } from '../../protocol/core/base/json.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
 import { exportRequest, type Span } from '../../protocol/core/edge/trace/otlp.ts'
 import { newSpanId, parseTraceparent, TRACE_HEADER } from '../../protocol/core/edge/trace/trace-context.ts'
 import type { ObjectFeature, ObjectPart } from './feature.ts'
+import { postJson } from './post-json.ts'
 
 /** The deployment's tracing settings, which the Worker has already validated. */
 export interface TraceSettings {
@@ -50,9 +52,11 @@ export function tracedFetch(
 
 /** Sends spans to the collector, if there is one. `name` is the service under which the collector lists them. */
 export async function exportSpans(settings: TraceSettings, name: string, spans: Span[]): Promise<void> {
-  const { TRACE_COLLECTOR: collector, TRACE_HEADERS: headers } = settings
+  const { TRACE_COLLECTOR: collector, TRACE_HEADERS: headers = '' } = settings
   const service = { 'service.name': name, 'service.version': VERSION }
-  if (collector) await post(collector, headers, JSON.stringify(exportRequest(service, spans)))
+  // Tracing is best effort, so a lost span is ignored.
+  if (collector)
+    await postJson(collector, exportRequest(service, spans), EXPORT_TIMEOUT_MS, parseJsonFields(headers))
 }
 
 export class EdgeObject<Settings> extends DurableObject<Settings> {
@@ -90,21 +94,4 @@ interface Timed {
   readonly answer: unknown
   readonly beganAtMs: number
   readonly endedAtMs: number
-}
-
-async function post(collector: string, headers: string | undefined, body: string): Promise<void> {
-  try {
-    const configured =
-      headers === undefined || headers === '' ? {} : (JSON.parse(headers) as Record<string, string>)
-    const answer = await fetch(collector, {
-      method: 'POST',
-      headers: { ...configured, 'Content-Type': 'application/json' },
-      body,
-      redirect: 'manual',
-      signal: AbortSignal.timeout(EXPORT_TIMEOUT_MS),
-    })
-    await answer.body?.cancel()
-  } catch {
-    // Tracing is best effort, so a lost span is ignored.
-  }
 }

@@ -6,6 +6,7 @@ import { sumMetrics } from '../../protocol/core/edge/metrics.ts'
 import { Alerts, type Notice, type Raised } from '../../protocol/monitoring/alerts.ts'
 import { isOutage, thresholdAlerts } from '../../protocol/monitoring/goals.ts'
 import { Alarm } from '../core/alarm.ts'
+import { postJson } from '../core/post-json.ts'
 import type { Backlog } from './backlog.ts'
 import type { HistoryTable } from './history-table.ts'
 
@@ -90,19 +91,7 @@ export class Alerting {
   }
 
   /** Resolves to true if the webhook accepted the notice. */
-  async #send(notice: Notice): Promise<boolean> {
-    try {
-      const answer = await fetch(this.#webhook ?? '', {
-        method: 'POST',
-        headers: { 'Content-Type': 'application/json' },
-        body: JSON.stringify(notice),
-        redirect: 'manual',
-        signal: AbortSignal.timeout(WEBHOOK_TIMEOUT_MS),
-      })
-      await answer.body?.cancel()
-      return answer.ok
-    } catch {
-      return false
-    }
+  #send(notice: Notice): Promise<boolean> {
+    return postJson(this.#webhook ?? '', notice, WEBHOOK_TIMEOUT_MS)
   }
 }

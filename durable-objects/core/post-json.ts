@@ -1,0 +1,23 @@
+// Sends JSON to a service that the operator has configured, such as a trace collector or a webhook.
+
+/** Resolves to whether the service accepted the body in time. Redirects are not followed, because that would leak the headers. */
+export async function postJson(
+  url: string,
+  body: object,
+  timeoutMs: number,
+  headers: object = {},
+): Promise<boolean> {
+  try {
+    const answer = await fetch(url, {
+      method: 'POST',
+      headers: { ...headers, 'Content-Type': 'application/json' },
+      body: JSON.stringify(body),
+      redirect: 'manual',
+      signal: AbortSignal.timeout(timeoutMs),
+    })
+    await answer.body?.cancel()
+    return answer.ok
+  } catch {
+    return false
+  }
+}
