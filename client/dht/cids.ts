@@ -3,6 +3,7 @@
 
 import { CID } from 'multiformats/cid'
 import { create } from 'multiformats/hashes/digest'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { type BlockName, isHashCode } from '../../protocol/dht/block-exchange/frames.ts'
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import { type HashCode, SHA2_256 } from '../../protocol/dht/types.ts'
@@ -49,4 +50,10 @@ function parsed(what: string, value: unknown): CID {
   throw new RangeError(
     `${what}: not a CID: ${typeof value === 'string' ? JSON.stringify(value) : 'an object'}`,
   )
+}
+
+/** The error for a block that matches its hash, but is not a part of a file that we can read. */
+export function unreadableBlock(what: string, cause?: unknown): WaypostError {
+  const hint = 'The DHT reads only raw blocks and UnixFS files.'
+  return new WaypostError('unsupported', `a block of this CID is ${what}`, { cause, hint })
 }

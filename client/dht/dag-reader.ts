@@ -4,7 +4,7 @@
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
 import { blockText } from '../../protocol/dht/block-exchange/frames.ts'
-import { type ContentAddress, RAW } from './cids.ts'
+import { type ContentAddress, RAW, unreadableBlock } from './cids.ts'
 import type { Block, ReadNode } from './unixfs.ts'
 
 /** Maximum size of a download, which has to fit in a single array. Larger content fails with `too-large`. */
@@ -102,7 +102,7 @@ class DagReader {
   async part(part: Part): Promise<void> {
     const { address, at, bytes, depth } = part
     if (++this.#blocks > CONTENT_BLOCKS_MAX) throw tooLarge(`of more than ${CONTENT_BLOCKS_MAX} blocks`)
-    if (depth > TREE_DEPTH_MAX) throw inconsistent('nested too deeply')
+    if (depth > TREE_DEPTH_MAX) throw unreadableBlock('nested too deeply')
     const placed = this.#leaves.get(blockText(address.block))
     if (address.codec === RAW && placed !== undefined && placed.bytes === bytes) {
       this.content.copyWithin(at, placed.at, placed.at + placed.bytes)
@@ -111,7 +111,7 @@ class DagReader {
     const block = await this.#source.block(address)
     const node = address.codec === RAW ? leaf(block) : this.#source.readNode(block)
     if (bytes === undefined) this.#make(node.bytes)
-    else if (node.bytes !== bytes) throw inconsistent('not the size that its parent declares')
+    else if (node.bytes !== bytes) throw unreadableBlock('not the size that its parent declares')
     this.content.set(node.data, at)
     if (address.codec === RAW) this.#leaves.set(blockText(address.block), { at, bytes: node.bytes })
     this.#source.received({
@@ -150,10 +150,4 @@ function leaf(data: Uint8Array): ReadNode {
 
 function tooLarge(what: string): WaypostError {
   return new WaypostError('too-large', `this CID refers to a file ${what}`)
-}
-
-function inconsistent(what: string): WaypostError {
-  return new WaypostError('unsupported', `a block of this CID is ${what}`, {
-    hint: 'The DHT reads only raw blocks and UnixFS files.',
-  })
 }

@@ -4,12 +4,11 @@
 
 import { createLink, createNode, decode, encode } from '@ipld/dag-pb'
 import { UnixFS } from 'ipfs-unixfs'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
 import { digestOf } from '../../protocol/dht/crypto/digest.ts'
 import { type HashCode, SHA2_256 } from '../../protocol/dht/types.ts'
-import { type ContentAddress, cidOf, DAG_PB, RAW, tryAddress } from './cids.ts'
+import { type ContentAddress, cidOf, DAG_PB, RAW, tryAddress, unreadableBlock } from './cids.ts'
 
 /**
  * Content is split into blocks of this size. It matches the default of IPFS tools, so the same content gets the same CID. A
@@ -111,17 +110,18 @@ export interface ReadNode {
 /** Parses a verified block. Throws `unsupported` if the block is not part of a UnixFS file. */
 export function readNode(block: Uint8Array): ReadNode {
   const { fs, links } = decoded(block)
-  if (fs.type !== 'file' && fs.type !== 'raw') throw unsupported(`a ${fs.type}, not a file`)
-  if (links.length > NODE_LINKS_MAX) throw unsupported(`a node with too many links (${links.length})`)
+  if (fs.type !== 'file' && fs.type !== 'raw') throw unreadableBlock(`a ${fs.type}, not a file`)
+  if (links.length > NODE_LINKS_MAX) throw unreadableBlock(`a node with too many links (${links.length})`)
   if (links.length !== fs.blockSizes.length)
-    throw unsupported('a node whose block sizes do not match its links')
+    throw unreadableBlock('a node whose block sizes do not match its links')
   const data = fs.data ?? new Uint8Array()
   const children = links.map(({ Hash }, i) => {
     const address = tryAddress(Hash)
-    if (address === undefined) throw unsupported('a node whose links use an unsupported hash function')
+    if (address === undefined) throw unreadableBlock('a node whose links use an unsupported hash function')
     const bytes = Number(fs.blockSizes[i])
     // Empty parts are never needed, and they would let a hostile tree have many blocks without exceeding the size limit.
-    if (!Number.isSafeInteger(bytes) || bytes <= 0) throw unsupported('a node with a link to an empty part')
+    if (!Number.isSafeInteger(bytes) || bytes <= 0)
+      throw unreadableBlock('a node with a link to an empty part')
     return { address, bytes }
   })
   return { data, children, bytes: data.length + sum(children.map(({ bytes }) => bytes)) }
@@ -132,14 +132,7 @@ function decoded(block: Uint8Array) {
     const { Data, Links } = decode(block)
     if (Data !== undefined) return { fs: UnixFS.unmarshal(Data), links: Links }
   } catch (cause) {
-    throw unsupported('not a UnixFS node', cause)
+    throw unreadableBlock('not a UnixFS node', cause)
   }
-  throw unsupported('not a UnixFS node')
-}
-
-function unsupported(what: string, cause?: unknown): WaypostError {
-  return new WaypostError('unsupported', `a block of this CID is ${what}`, {
-    cause,
-    hint: 'The DHT reads only raw blocks and UnixFS files.',
-  })
+  throw unreadableBlock('not a UnixFS node')
 }

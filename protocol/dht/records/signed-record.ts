@@ -4,7 +4,7 @@
 //   1 tag (2) ‖ "WPM1" ‖ 1 kind ‖ 1 flags (0) ‖ 1 suite (1) ‖ 8 sequence ‖ 8 created in ms ‖ 4 TTL in seconds
 //   ‖ 1 length ‖ salt ‖ 2 length ‖ value ‖ 1952 public key ‖ 3309 signature over all before it but the tag
 
-import { Writer } from '../../core/base/bytes.ts'
+import { concat } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import { DHT_ANNOUNCEMENT_BYTES_MAX, DHT_NAME_BYTES_MAX, DHT_SALT_BYTES_MAX } from '../limits.ts'
 import {
@@ -89,11 +89,7 @@ export function signedBytesOfRecord(terms: SignedTerms, publicKey: Uint8Array): 
 
 export function encodeSigned(covered: Uint8Array, signature: Uint8Array): Uint8Array<ArrayBuffer> {
   checkArgument(signature.length === SIGNATURE_BYTES, `the signature must be ${SIGNATURE_BYTES} bytes`)
-  return new Writer(1 + covered.length + signature.length)
-    .u8(SIGNED_TAG)
-    .bytes(covered)
-    .bytes(signature)
-    .done()
+  return concat([Uint8Array.of(SIGNED_TAG), covered, signature])
 }
 
 export function readSigned(bytes: Uint8Array): ReadSigned | undefined {

@@ -11,6 +11,7 @@
 //    number.
 
 import type { Machine, Random } from '../../../core/base/machine-interface.ts'
+import { pickOne } from '../../../core/base/random.ts'
 import { NEVER } from '../../../core/base/units.ts'
 import { bitOf, bitsOf, compareBytes, compareDistance, hasPrefix, sharedBits } from '../../key-space.ts'
 
@@ -453,7 +454,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     const some = room.members.filter(
       ({ peer, node }) => sharedBits(self, node) === bucket && !this.#config.isBackingOff(peer),
     )
-    const one = some[Math.floor(random() * some.length)]
+    const one = pickOne(some, random)
     return one !== undefined && this.#connect(room, one.peer)
   }
 
