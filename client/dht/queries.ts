@@ -292,15 +292,8 @@ function refused({ reason, retryAfterMs }: Extract<DhtAnswer, { kind: 'refused' 
 }
 
 function dropOf(why: DhtRefusal): DhtDrop {
-  switch (why) {
-    case 'wrong-key':
-    case 'wrong-signature':
-    case 'too-large':
-    case 'expired':
-      return why
-    default:
-      return 'malformed'
-  }
+  const reasons = ['wrong-key', 'wrong-signature', 'too-large', 'expired'] as const
+  return reasons.find((reason) => reason === why) ?? 'malformed'
 }
 
 function endOf(record: StoredRecord): number {

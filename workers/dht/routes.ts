@@ -212,7 +212,7 @@ async function getRecord(c: EdgeContext, { key }: NamedKey): Promise<Response> {
   }
   if (isOneOf(headers.ETag, c.req.header('If-None-Match'))) return c.body(null, 304, headers)
   const type = value === undefined ? RECORD_TYPE : s.OCTETS
-  return c.body(ownBytes(value ?? answer.bytes), 200, { ...headers, 'Content-Type': type })
+  return c.body((value ?? answer.bytes).slice(), 200, { ...headers, 'Content-Type': type })
 }
 
 /** A value is stored under its own digest, so it never changes. */
@@ -233,11 +233,6 @@ function isOneOf(tag: string, header: string | undefined): boolean {
 }
 
 const { sha256 } = nativeHash(crypto.subtle as unknown as Subtle)
-
-/** Copies the bytes, because a response body would otherwise include the view's entire underlying buffer. */
-function ownBytes(bytes: Uint8Array): Uint8Array<ArrayBuffer> {
-  return bytes.slice() as Uint8Array<ArrayBuffer>
-}
 
 async function closestPeers(c: EdgeContext, { key: target }: NamedKey): Promise<Response> {
   const limit = Number(c.req.query('limit') ?? DHT_CLOSEST_MAX)
