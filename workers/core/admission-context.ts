@@ -37,7 +37,7 @@ let cached: CachedRing | undefined
 
 const subtle = crypto.subtle as unknown as Subtle
 /** This hash implementation caches two imported HMAC keys, one for the current secret and one for the previous secret. */
-const hash = nativeHash(subtle, cachedHmacKeys(subtle, 2))
+export const hash = nativeHash(subtle, cachedHmacKeys(subtle, 2))
 
 export const sha256Of = (text: string) => hash.sha256(utf8(text))
 

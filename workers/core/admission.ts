@@ -13,7 +13,7 @@ import { sessionOf } from '../../protocol/core/identity/keys.ts'
 import { offeredJoin, offeredPass, offersWaypost } from '../../protocol/core/room/upgrade-headers.ts'
 import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { splitCredentials } from './access/authorization.ts'
-import { admissionContext, passCheck } from './admission-context.ts'
+import { admissionContext, hash, passCheck } from './admission-context.ts'
 import { admitNewPeer, type EdgeContext, minProofOfWorkBits } from './feature.ts'
 import { limitedAddress } from './middleware/client-address.ts'
 import { extraBits, hasFreePass, takeFreePass } from './middleware/rate-limit.ts'
@@ -44,22 +44,21 @@ export async function passChallenge(
 ): Promise<{ readonly challenge: string; readonly difficulty: number }> {
   const { env } = c
   const network = c.get('network')
-  const { hash, ring, random, bits, isCalm } = await admissionContext(env)
+  const { ring, random, bits, isCalm } = await admissionContext(env)
   const nowMs = Date.now()
   const address = limitedAddress(c.req.raw, env)
   const isFree = isCalm(nowMs) && hasFreePass(env, address, nowMs)
   const usual = isFree ? 0 : bits(nowMs, extraBits(env, address, network, nowMs))
   const difficulty = Math.max(usual, minProofOfWorkBits(c))
-  const resource = await audienceOf(hash, new URL(c.req.url).origin, network)
-  const terms = { scope: SCOPE.pass, resource }
+  const terms = { scope: SCOPE.pass, resource: await proofOfWorkAudience(c) }
   const challenge = await makeChallenge(hash, ring.current, terms, difficulty, nowMs, random)
   return { challenge: toBase64url(challenge), difficulty }
 }
 
 /** Returns a voucher, which is a challenge that needs no proof of work, and that only this peer can answer. */
 export async function makeVoucher(c: EdgeContext, peer: Uint8Array): Promise<string> {
-  const { hash, ring, random } = await admissionContext(c.env)
-  const audience = await audienceOf(hash, new URL(c.req.url).origin, c.get('network'))
+  const { ring, random } = await admissionContext(c.env)
+  const audience = await proofOfWorkAudience(c)
   const terms = { scope: SCOPE.voucher, resource: await proofOfWorkBinding(hash, audience, peer) }
   return toBase64url(await makeChallenge(hash, ring.current, terms, 0, Date.now(), random))
 }
@@ -102,7 +101,7 @@ export async function authenticateSocket(
   if (room === undefined) return authenticate(c, pass, token, owner)
   const join = offeredJoin(offered)
   if (join === undefined) return [400, 'bad-request', 'the upgrade offers no valid join']
-  const session = await sessionOf((await passCheck(c.env)).hash, join.peer, join.session)
+  const session = await sessionOf(hash, join.peer, join.session)
   c.set('join', { ...join, session })
   if (pass.length !== PASS_REQUEST_LENGTH) return authenticate(c, pass, token, join.peer)
   const issued = await firstPass(c, pass, socketOfRoom(room, session))
@@ -158,7 +157,12 @@ async function authenticate(
   token: string | undefined,
   subject: Uint8Array | undefined,
 ): Promise<Caller | HttpRefusal> {
-  const { hash, ring } = await passCheck(c.env)
+  const { ring } = await passCheck(c.env)
   const pass = await checkPass(hash, ring, presented, { network: c.get('network'), subject }, Date.now())
   return typeof pass === 'string' ? passRefusal(passCode(pass)) : { pass, token }
+}
+
+/** Returns the hash of this edge's origin and the request's network. A sender's proof of work must be bound to that hash. */
+export function proofOfWorkAudience(c: EdgeContext): Promise<Uint8Array> {
+  return audienceOf(hash, new URL(c.req.url).origin, c.get('network'))
 }

@@ -3,8 +3,6 @@
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
-import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { REGIONS, type Region } from '../../protocol/core/edge/regions.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
@@ -16,6 +14,7 @@ import {
 import { PROVIDED_LIST_BYTES_MAX, readProvidedList } from '../../protocol/dht/records/provider-list.ts'
 import { encodeValue, RECORD_BYTES_MAX, readValue } from '../../protocol/dht/records/record.ts'
 import type { DhtAnswer, DhtRefusal, DhtRequest } from '../../protocol/dht/types.ts'
+import { hash } from '../core/admission-context.ts'
 import { type EdgeContext, type Route, type Routes, reportOffence } from '../core/feature.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import { regionOf } from '../core/region.ts'
@@ -223,7 +222,7 @@ function immutableUntil(expiresAtMs: number): string {
 
 /** Returns the ETag, which is the key for a value and the digest for a signed record. */
 async function tagOf(key: Uint8Array, signed: Uint8Array | undefined): Promise<string> {
-  return `"${toBase64url(signed === undefined ? key : await sha256(signed))}"`
+  return `"${toBase64url(signed === undefined ? key : await hash.sha256(signed))}"`
 }
 
 /** Compares ETags weakly, because a proxy that compresses a response marks its ETag as weak. */
@@ -231,8 +230,6 @@ function isOneOf(tag: string, header: string | undefined): boolean {
   const tags = (header ?? '').split(',').map((each) => each.trim().replace(/^W\//, ''))
   return tags.includes(tag) || tags.includes('*')
 }
-
-const { sha256 } = nativeHash(crypto.subtle as unknown as Subtle)
 
 async function closestPeers(c: EdgeContext, { key: target }: NamedKey): Promise<Response> {
   const limit = Number(c.req.query('limit') ?? DHT_CLOSEST_MAX)

@@ -25,7 +25,7 @@ import {
 } from '../../protocol/documents/limits.ts'
 import { SHARE_BYTES_MAX, type Share } from '../../protocol/documents/shares.ts'
 import { allowedAccess, splitCredentials } from '../core/access/authorization.ts'
-import { passCheck } from '../core/admission-context.ts'
+import { hash } from '../core/admission-context.ts'
 import { payerOf } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
 import { refuse, refuseUpgrade } from '../core/refusal.ts'
@@ -98,13 +98,13 @@ function logOf(c: EdgeContext, id = c.req.param('id')): LogStub {
   return (c.env as Bindings).DOCUMENT_LOGS.getByName(`${c.get('network')}/${id}`)
 }
 
-async function catalogueIdOf(c: EdgeContext, peer: Uint8Array): Promise<string> {
-  return toBase64url(await documentId((await passCheck(c.env)).hash, peer, CATALOGUE_SALT))
+async function catalogueIdOf(peer: Uint8Array): Promise<string> {
+  return toBase64url(await documentId(hash, peer, CATALOGUE_SALT))
 }
 
 /** Every user may open their own catalogue, so it needs no scope. */
 async function scopeOf(c: EdgeContext, peer: Uint8Array): Promise<string | undefined> {
-  return c.req.param('id') === (await catalogueIdOf(c, peer)) ? undefined : DOCUMENT_SCOPE + c.req.param('id')
+  return c.req.param('id') === (await catalogueIdOf(peer)) ? undefined : DOCUMENT_SCOPE + c.req.param('id')
 }
 
 /**
@@ -149,7 +149,7 @@ async function putShare(c: EdgeContext): Promise<Response> {
     return refuse(c, 403, 'not-allowed', 'sharing needs a token with a user id and the right to send')
   if (!(await logOf(c).mayShare(c.get('pass').subject, peer)))
     return refuse(c, 403, 'not-allowed', 'only an admin can share a document, and only with a member')
-  const inbox = logOf(c, await catalogueIdOf(c, peer))
+  const inbox = logOf(c, await catalogueIdOf(peer))
   const document = c.req.param('id') ?? ''
   if (await inbox.putShare({ document, sender, sealed, atMs: Date.now() }, await payerOf(c)))
     return c.json({})
@@ -160,6 +160,6 @@ async function deleteShare(c: EdgeContext): Promise<Response> {
   const peer = parsePeerId(c.req.param('peer') ?? '')
   const sender = equalBytes(peer, c.get('pass').subject) ? true : c.get('userId')
   if (sender !== undefined)
-    await logOf(c, await catalogueIdOf(c, peer)).deleteShares(c.req.param('id') ?? '', sender)
+    await logOf(c, await catalogueIdOf(peer)).deleteShares(c.req.param('id') ?? '', sender)
   return c.json({})
 }

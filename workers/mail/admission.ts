@@ -1,7 +1,6 @@
 // Finds the mailbox that a request addresses, and declares who may use it. An owner's pass must have the
 // mailbox id as its subject. Senders need no pass, because each envelope carries its own proof.
 
-import { audienceOf } from '../../protocol/core/admission/pass-request.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -19,7 +18,7 @@ import type {
   PutOutcome,
 } from '../../protocol/mail/mailbox/types.ts'
 import type { Subscription } from '../../protocol/mail/push.ts'
-import { passCheck } from '../core/admission-context.ts'
+import { hash } from '../core/admission-context.ts'
 import type { EdgeContext, Env, LeaseStub, Namespace, PeerAccess, Route } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
@@ -100,8 +99,7 @@ export function withDeviceCheck(route: Route): Route {
     if (c.get('userId') === undefined) return route.handler(c)
     const device = c.req.query('device') ?? (await mailboxOf(c).stub.devices())[0]?.id
     const key = fromBase64url(c.req.query('deviceKey') ?? '') ?? new Uint8Array()
-    const isOwn =
-      device === undefined || device === peerIdText(await (await passCheck(c.env)).hash.sha256(key))
+    const isOwn = device === undefined || device === peerIdText(await hash.sha256(key))
     return isOwn ? route.handler(c) : refuse(c, 403, 'not-allowed', "this needs the device's `deviceKey`")
   }
   return route.access === OWNER ? { ...route, handler } : route
@@ -109,10 +107,4 @@ export function withDeviceCheck(route: Route): Route {
 
 export function refuseUnknownDevice(c: EdgeContext): Response {
   return refuse(c, 404, 'no-such-mailbox', 'the owner has no such device; see GET /v1/mailboxes/:id/devices')
-}
-
-/** Returns the hash of this edge's origin and the request's network. A sender's proof of work must be bound to that hash. */
-export async function proofOfWorkAudience(c: EdgeContext): Promise<Uint8Array> {
-  const { hash } = await passCheck(c.env)
-  return audienceOf(hash, new URL(c.req.url).origin, c.get('network'))
 }

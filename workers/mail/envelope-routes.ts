@@ -8,20 +8,13 @@ import {
   MAILBOX_FRAME_BYTES_MAX,
   MAILBOX_PAGE_ENVELOPES_MAX,
 } from '../../protocol/mail/mailbox/limits.ts'
+import { proofOfWorkAudience } from '../core/admission.ts'
 import { payerOf } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { addressTag } from '../core/middleware/client-address.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
-import {
-  deviceMailbox,
-  mailboxOf,
-  mailboxQuery,
-  OWNER,
-  proofOfWorkAudience,
-  refuseUnknownDevice,
-  SENDER,
-} from './admission.ts'
+import { deviceMailbox, mailboxOf, mailboxQuery, OWNER, refuseUnknownDevice, SENDER } from './admission.ts'
 
 const StoredEnvelope = s.object(
   {

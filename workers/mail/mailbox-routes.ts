@@ -25,6 +25,7 @@ import { ACCESS_KEY_BYTES } from '../../protocol/mail/limits.ts'
 import { activeDevices } from '../../protocol/mail/mailbox/devices.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import type { PrekeyDraw, PrekeyDrawResult } from '../../protocol/mail/mailbox/types.ts'
+import { proofOfWorkAudience } from '../core/admission.ts'
 import { admissionContext } from '../core/admission-context.ts'
 import { paidWrite, payerOf } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
@@ -33,15 +34,7 @@ import { extraBits } from '../core/middleware/rate-limit.ts'
 import { type HttpRefusal, refuse, refuseUpgrade } from '../core/refusal.ts'
 import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import * as s from '../core/schema.ts'
-import {
-  deviceMailbox,
-  mailboxOf,
-  mailboxQuery,
-  OWNER,
-  proofOfWorkAudience,
-  refuseUnknownDevice,
-  SENDER,
-} from './admission.ts'
+import { deviceMailbox, mailboxOf, mailboxQuery, OWNER, refuseUnknownDevice, SENDER } from './admission.ts'
 import { registerDevice } from './devices.ts'
 
 /** Reads a sender's request for a one-time prekey. An invalid proof of work is treated as if there were none. */

@@ -4,7 +4,6 @@
 import { base58btc } from 'multiformats/bases/base58'
 import { decode } from 'multiformats/hashes/digest'
 import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
-import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 import { ipnsKey } from '../../../protocol/dht/crypto/record-signature.ts'
 import {
   DHT_CLOSEST_MAX,
@@ -15,7 +14,7 @@ import { tryDecodeAnnouncement } from '../../../protocol/dht/records/announcemen
 import { encodeIpns, readIpns } from '../../../protocol/dht/records/record.ts'
 import { readSigned } from '../../../protocol/dht/records/signed-record.ts'
 import type { IpnsRecord, ShardRequest, Verified } from '../../../protocol/dht/types.ts'
-import { admissionContext, passCheck } from '../../core/admission-context.ts'
+import { hash } from '../../core/admission-context.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
 import { regionOf } from '../../core/region.ts'
@@ -27,11 +26,7 @@ import { withSource } from '../verified-requests.ts'
 // ---- verifying IPNS records (the library is loaded on first use, because most edges never receive such a record)
 
 /** Returns undefined if the record is malformed, expired, or not signed with the name's key. */
-async function verifyIpns(
-  hash: Hash,
-  name: Uint8Array,
-  record: Uint8Array,
-): Promise<Verified<IpnsRecord> | undefined> {
+async function verifyIpns(name: Uint8Array, record: Uint8Array): Promise<Verified<IpnsRecord> | undefined> {
   const [{ ipnsValidator }, { multihashToIPNSRoutingKey, unmarshalIPNSRecord }, { decode }] =
     await Promise.all([import('ipns/validator'), import('ipns'), import('multiformats/hashes/digest')])
   try {
@@ -260,7 +255,6 @@ async function findClosestPeers(c: EdgeContext): Promise<Response> {
 async function getIpns(c: EdgeContext): Promise<Response> {
   const name = nameOf(c.req.param('name') ?? '')
   if (name === undefined) return refuseBadKey(c)
-  const { hash } = await passCheck(c.env)
   const [answer] = await queryShards(c, [{ kind: 'get', key: await ipnsKey(hash, name), of: 'signed' }])
   if (answer?.kind === 'nothing')
     return refuse(c, 404, 'no-such-record', 'nothing is published under this name')
@@ -277,8 +271,7 @@ async function putIpns(c: EdgeContext): Promise<Response> {
   const name = nameOf(c.req.param('name') ?? '')
   if (name === undefined) return refuseBadKey(c)
   const body = c.get('bytes')
-  const { hash } = await admissionContext(c.env)
-  const record = await verifyIpns(hash, name, body)
+  const record = await verifyIpns(name, body)
   if (record === undefined)
     return refuse(
       c,
