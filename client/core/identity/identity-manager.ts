@@ -188,14 +188,11 @@ async function unlockOrCreate(
   }
 }
 
-async function unlock(
-  { device, cryptography, name, passphrase }: Place,
-  database: Database,
-): Promise<Unlocked> {
+async function unlock(place: Place, database: Database): Promise<Unlocked> {
   const stored = await database.identity()
-  const secrets = await secretsOf(device, cryptography, name, stored, passphrase)
+  const secrets = await secretsOf(place, stored)
   const id = peerIdText((stored as StoredIdentity).id)
-  return { id, secrets, storage: await encryptedStorage(cryptography, secrets.store, database) }
+  return { id, secrets, storage: await encryptedStorage(place.cryptography, secrets.store, database) }
 }
 
 /** Runs the work on its own connection to the database, which stays open if the client closes meanwhile. */
@@ -347,7 +344,10 @@ async function exportBackup(
   checkPassphrase('export: passphrase', passphrase)
   const unlock = takeOption('export', 'unlock', options)
   const { device, cryptography } = await deviceFor(directory)
-  const secrets = await secretsOf(device, cryptography, name, await read(device, name), unlock)
+  const secrets = await secretsOf(
+    { device, cryptography, name, passphrase: unlock },
+    await read(device, name),
+  )
   const text = await makeBackup(cryptography, secrets.root, passphrase)
   wipe(secrets)
   return text
@@ -449,11 +449,8 @@ const OPEN_CODES: Readonly<Record<OpenProblem, readonly [IdentityCode, string]>>
 }
 
 async function secretsOf(
-  device: Device,
-  cryptography: StorageCrypto,
-  name: string,
+  { device, cryptography, name, passphrase }: Place,
   stored: StoredIdentity | 'damaged' | undefined,
-  passphrase: string | undefined,
 ): Promise<Secrets> {
   const failed = (problem: OpenProblem, more = '') => {
     const [code, why] = OPEN_CODES[problem]
