@@ -78,7 +78,7 @@ export async function openDocument(
       await documents.releaseDoc(settings.doc)
       const { access, replica, note } = await load(host, nameOrUrl, settings, await found)
       resource.timeoutError = (timeoutMs) =>
-        limitsOf('openDocument', timeoutMs ? { timeoutMs } : {}, host, () => replica).late()
+        limitsOf('openDocument', timeoutMs ? { timeoutMs } : {}, host, replica).late()
       // If every caller has given up, this closes the replica again.
       const document = await documents.connect(
         access,

@@ -145,11 +145,7 @@ export class SyncedDocument {
     const { promise, resolve } = Promise.withResolvers<void>()
     const stop = this.on('status', () => condition() && resolve())
     if (condition()) resolve()
-    await within(
-      what,
-      limitsOf(what, limits, this.#host, () => this.#replica),
-      () => promise,
-    ).finally(stop)
+    await within(what, limitsOf(what, limits, this.#host, this.#replica), () => promise).finally(stop)
   }
 
   /** Calls `detached` at the moment from which edits are no longer saved. */
@@ -304,7 +300,7 @@ export class SyncedDocument {
     options: CallOptions = {},
   ): Promise<void> {
     checkOptions(what, options, ['timeoutMs', 'signal'])
-    const limits = limitsOf(what, options, this.#host, () => this.#replica)
+    const limits = limitsOf(what, options, this.#host, this.#replica)
     return within(what, limits, (signal) => work({ ...options, signal }))
   }
 }
@@ -314,10 +310,10 @@ export function limitsOf(
   what: string,
   { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions = {},
   host: FeatureHost,
-  replica: () => Replica | undefined,
+  { log }: Replica,
 ) {
   const late = () => {
-    const cause = replica()?.log.cause
+    const { cause } = log
     const why = cause instanceof Error ? `: ${cause.message}` : ''
     const options = cause instanceof WaypostError ? { cause, hint: cause.hint } : { cause }
     return new WaypostError('timeout', `${what} did not finish in ${timeoutMs} ms${why}`, options)
