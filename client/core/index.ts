@@ -52,7 +52,6 @@ export type {
   Contact,
   Handle,
   HandleEvents,
-  HandleState,
   IdentitySecret,
   MailReceipt,
   On,

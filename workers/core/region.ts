@@ -2,8 +2,6 @@
 
 import type { Region } from '../../protocol/core/edge/regions.ts'
 
-export { REGIONS } from '../../protocol/core/edge/regions.ts'
-
 /** Returns what Cloudflare knows about the client, such as its country. On a local edge, the result may be empty. */
 export const cfOf = (request: Request) => (request as { cf?: Readonly<Record<string, unknown>> }).cf ?? {}
 

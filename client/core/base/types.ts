@@ -10,7 +10,7 @@ import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.t
 import type { ByteStream, Contact, HandleState, IdentitySecret, To, Via } from '../api.ts'
 import type { FailureCounts } from './failures.ts'
 
-export type { DeclineReason, FailureReason, PeerId }
+export type { PeerId }
 
 /** One running client of a peer, such as a browser tab or a Node process. */
 export interface Endpoint {
