@@ -22,21 +22,14 @@ export const MESH_NEIGHBOURS_MAX = 64
  * Rate limit for requests from one neighbour; excess requests are refused as `busy`. A lookup sends one or two requests to each
  * node on its path.
  */
-const MESH_REQUESTS_PER_SECOND = 20
-export const MESH_REQUESTS_BURST = 200
+export const MESH_REQUEST_RATE: Rate = { perSecond: 20, burst: 200 }
 /**
  * Rate limit for all messages from one neighbour, including answers and pings. Excess messages are dropped without being
  * parsed.
  */
-const MESH_MESSAGES_PER_SECOND = 100
-const MESH_MESSAGES_BURST = 1_000
+const MESSAGE_RATE: Rate = { perSecond: 100, burst: 1_000 }
 /** Bandwidth limit for one neighbour, with a burst large enough for many 64 KiB records. */
-const MESH_BYTES_PER_SECOND = 128 * KIB
-const MESH_BYTES_BURST = 2 * MIB
-
-const REQUESTS: Rate = { perSecond: MESH_REQUESTS_PER_SECOND, burst: MESH_REQUESTS_BURST }
-const MESSAGES: Rate = { perSecond: MESH_MESSAGES_PER_SECOND, burst: MESH_MESSAGES_BURST }
-const BYTES: Rate = { perSecond: MESH_BYTES_PER_SECOND, burst: MESH_BYTES_BURST }
+const BYTE_RATE: Rate = { perSecond: 128 * KIB, burst: 2 * MIB }
 
 /** A neighbour that has accumulated this many faults (see `RoutingEntry.faults`) is used only if no other neighbour is available. */
 const FAULTS_MANY = 3
@@ -112,9 +105,9 @@ export class RoutingTable {
 
   /** Charges a message to the neighbour's rate limits. Returns false if the message exceeds a limit. */
   admitMessage(entry: RoutingEntry, bytes: number, nowMs: number): boolean {
-    const messages = take(entry.messagesUntilMs, MESSAGES, 1, nowMs)
+    const messages = take(entry.messagesUntilMs, MESSAGE_RATE, 1, nowMs)
     if (!messages.ok) return false
-    const size = take(entry.bytesUntilMs, BYTES, bytes, nowMs)
+    const size = take(entry.bytesUntilMs, BYTE_RATE, bytes, nowMs)
     if (!size.ok) return false
     entry.messagesUntilMs = messages.paidUntilMs
     entry.bytesUntilMs = size.paidUntilMs
@@ -125,7 +118,7 @@ export class RoutingTable {
 
   /** Charges a request to the neighbour's rate limit. Returns false if the request exceeds the limit. */
   admitRequest(entry: RoutingEntry, nowMs: number): boolean {
-    const requests = take(entry.requestsUntilMs, REQUESTS, 1, nowMs)
+    const requests = take(entry.requestsUntilMs, MESH_REQUEST_RATE, 1, nowMs)
     if (requests.ok) entry.requestsUntilMs = requests.paidUntilMs
     return requests.ok
   }

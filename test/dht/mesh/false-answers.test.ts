@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { MESH_PATH_MS } from '../../../protocol/dht/mesh/limits.ts'
-import { MESH_REQUESTS_BURST } from '../../../protocol/dht/mesh/routing-table.ts'
+import { MESH_REQUEST_RATE } from '../../../protocol/dht/mesh/routing-table.ts'
 import { forgedRecord, recordOf } from './simulation/records.ts'
 import {
   answers,
@@ -249,7 +249,7 @@ describe('a flooded mesh node', () => {
         net.says(flooder, node, { kind: 'findValue', ...ask, bytes: new Uint8Array() })
       }
     }
-    asks(MESH_REQUESTS_BURST + 30, 0n)
+    asks(MESH_REQUEST_RATE.burst + 30, 0n)
     net.passes(2 * LINK_MS)
     const refused = () => flooder.heard.filter(({ message }) => message.kind === 'refused').length
     expect([refused(), net.drops.of('rate-limited')]).toEqual([30, 30])
