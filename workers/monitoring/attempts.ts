@@ -18,6 +18,7 @@ import { payerOf } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { addressOf, keyedHash } from '../core/middleware/client-address.ts'
 import { refuse } from '../core/refusal.ts'
+import { cfOf } from '../core/region.ts'
 import * as s from '../core/schema.ts'
 import { directAttempts, reportPeriodMs } from './isolate-report.ts'
 
@@ -35,7 +36,7 @@ const MAC_BYTES = 12
 
 /** Returns undefined if the platform provides no location for the request. */
 async function originOf(c: EdgeContext): Promise<Origin | undefined> {
-  const provider = (c.req.raw as { cf?: { asn?: unknown } }).cf?.asn
+  const provider = cfOf(c.req.raw).asn
   const address = addressOf(c.req.raw)
   if (typeof provider !== 'number' || address === undefined) return undefined
   // The first three groups of an address are a /24 in IPv4 and a /48 in IPv6.

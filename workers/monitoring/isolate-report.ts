@@ -3,6 +3,7 @@
 // for a while through `waitUntil`, and then sends everything that has been collected. No response waits for the report.
 
 import { sleep } from '../../protocol/core/base/promises.ts'
+import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { NOBODY } from '../../protocol/core/edge/budget/limits.ts'
 import { addMetric } from '../../protocol/core/edge/metrics.ts'
@@ -17,7 +18,7 @@ import { unreported } from '../core/metrics/counters.ts'
 import { logFailure } from '../core/metrics/log.ts'
 import { failedRouteOf } from '../core/metrics/middleware.ts'
 import { wasRefused } from '../core/refusal.ts'
-import { regionOf } from '../core/region.ts'
+import { cfOf, regionOf } from '../core/region.ts'
 
 /**
  * Maximum delay before a report is sent. Cloudflare ends `waitUntil` 30 s after the response, so this delay leaves 10 s for the call to the
@@ -52,7 +53,7 @@ export function countExchange({ request, response, env, context }: Exchange): vo
   // Latency is sampled from accepted sockets only, so each user counts about once and a flood of requests does not skew the result.
   if (response.status === 101 && !wasRefused(response)) {
     addMetric(counts, `joins ${region}`)
-    const { clientTcpRtt, clientQuicRtt } = (request.cf ?? {}) as Readonly<Record<string, unknown>>
+    const { clientTcpRtt, clientQuicRtt } = cfOf(request)
     const rttMs = clientTcpRtt || clientQuicRtt
     if (typeof rttMs === 'number') addRoundTrip(counts, 'edgeRtt', region, rttMs)
   }
@@ -85,9 +86,6 @@ export async function flushMetrics(env: Env, payer?: Payer): Promise<void> {
 
 /** Returns the interval at which clients and rooms send reports, or 0 if reporting is disabled. */
 export function reportPeriodMs(env: Env): number {
-  try {
-    return reportEveryMs(env as ReportSettings)
-  } catch {
-    return 0 // The setting is invalid, and every response already says so.
-  }
+  // If the setting is invalid, every response already says so.
+  return unlessThrown(() => reportEveryMs(env as ReportSettings)) ?? 0
 }

@@ -143,7 +143,7 @@ export function isReadOnly({ readOnly = [] }: Access, { room, document }: Partia
   return room !== undefined && matches(readOnly, room)
 }
 
-function matches(patterns: readonly string[] | undefined, name: string): boolean {
+export function matches(patterns: readonly string[] | undefined, name: string): boolean {
   return (
     patterns?.some((each) => (each.endsWith('*') ? name.startsWith(each.slice(0, -1)) : each === name)) ??
     true

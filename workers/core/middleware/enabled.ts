@@ -2,6 +2,7 @@
 // add. Networks must be listed because each has its own objects and limits. An attacker could multiply those limits by inventing network
 // names.
 
+import { matches } from '../../../protocol/core/access/access.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext, EdgeFeature } from '../feature.ts'
 import { OPTIONAL_FEATURES } from '../optional-features.ts'
@@ -45,9 +46,7 @@ export function missingBinding(env: object): string | undefined {
 }
 
 function isServed(patterns: readonly string[], network: string): boolean {
-  const matches = (each: string) =>
-    each.endsWith('*') ? network.startsWith(each.slice(0, -1)) : each === network
-  return network === DEFAULT_NETWORK || patterns.some(matches)
+  return network === DEFAULT_NETWORK || matches(patterns, network)
 }
 
 /** Refuses a request that names a network which this edge does not serve. The routes themselves refuse invalid names. */
