@@ -166,6 +166,7 @@ function networkScope(host: FeatureHost): Omit<Scope, 'tag'> {
   }
 }
 
+/** The open agreements of each client. */
 const agreementsOf = oncePer((host: FeatureHost) => {
   const open = new Set<OpenAgreement>()
   const forEach = (act: (agreement: OpenAgreement) => void) => [...open].forEach(act)

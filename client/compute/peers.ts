@@ -132,6 +132,7 @@ export class Peers {
     this.closed.addEventListener('abort', () => clearInterval(timer))
   }
 
+  /** The open rooms of each client, by name. */
   static readonly #roomsOf = oncePer((host: FeatureHost): Map<string, Peers> => {
     const rooms = new Map<string, Peers>()
     host.onMessage((from, bytes) => {

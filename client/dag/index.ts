@@ -184,6 +184,7 @@ export async function openNetworkState(
   return Object.assign(dag, { leave })
 }
 
+/** The open DAGs of each client. */
 const dagsOf = oncePer((host: FeatureHost) => {
   const open = new Set<OpenDag>()
   host.onMessage((from, bytes) => open.forEach((dag) => void dag.receive(from, bytes)))

@@ -275,6 +275,7 @@ export class Finder {
     }
   }
 
+  /** The open finders of each client, by their tags. */
   static readonly #allOf = oncePer((host: FeatureHost): Map<string, Finder> => {
     const open = new Map<string, Finder>()
     host.onMessage((from, bytes) => {

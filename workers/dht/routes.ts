@@ -211,6 +211,7 @@ async function getRecord(c: EdgeContext, { key }: NamedKey): Promise<Response> {
   }
   if (isOneOf(headers.ETag, c.req.header('If-None-Match'))) return c.body(null, 304, headers)
   const type = value === undefined ? RECORD_TYPE : s.OCTETS
+  // The bytes are copied, because the body would otherwise include the view's entire underlying buffer.
   return c.body((value ?? answer.bytes).slice(), 200, { ...headers, 'Content-Type': type })
 }
 
