@@ -125,17 +125,20 @@ export class Checkpoints {
 
   async #fetch(cid: string, limits: CallOptions, onProgress?: Transfer['onProgress']): Promise<Uint8Array> {
     const refuse = () => new RangeError(`load: ${cid} is not a checkpoint; use a CID that save() returned`)
+    const tooLarge = new AbortController()
     try {
       const bytes = await this.#dht.get(cid, {
         ...limits,
+        signal: AbortSignal.any([limits.signal ?? tooLarge.signal, tooLarge.signal]),
         onProgress: (fraction, { total = 0 }) => {
-          if (total > MAGIC.length + CHECKPOINT_BYTES_MAX) throw refuse()
-          if (total > 0) onProgress?.(fraction)
+          if (total > MAGIC.length + CHECKPOINT_BYTES_MAX) tooLarge.abort()
+          else if (total > 0) onProgress?.(fraction)
         },
       })
       if (bytes.length % 4 !== 0 || !equalBytes(bytes.subarray(0, MAGIC.length), MAGIC)) throw refuse()
       return bytes
     } catch (cause) {
+      if (tooLarge.signal.aborted) throw refuse()
       if ((cause as WaypostError).code !== 'peer-unreachable') throw cause
       throw new WaypostError('not-found', `load: all peers that hold ${cid} are offline`, { cause })
     }

@@ -131,6 +131,13 @@ it('loads a checkpoint after the peer that saved it has left, but not once all h
   expect([...(await late.load(small))]).toEqual([1, 2])
 })
 
+it('stops loading content that is too large to be a checkpoint', async () => {
+  const { all, clients } = await group(1)
+  const cid = await (await openDht(clients[0]!)).put(new Uint8Array(17 * 2 ** 20))
+  // An exception that escaped from the DHT's progress callback would be uncaught, and fail the run.
+  await expect(all[0].load(cid)).rejects.toThrow('is not a checkpoint')
+})
+
 it('replicates a checkpoint to three other peers before save resolves', async () => {
   const { all, clients } = await group(5)
   const cid = await all[0].save(Float32Array.from({ length: 20_000 }, Math.random))
