@@ -27,8 +27,9 @@ if (!files.has(feature)) {
 const chosen = new Map<string, number | undefined>()
 for (const [at, word] of words.entries()) {
   const number = words[at + 1]
-  if (word.startsWith('--'))
-    chosen.set(word.slice(2), /^\d+$/.test(number ?? '') ? Number(number) : undefined)
+  // The dashes before a run's name are optional.
+  if (!/^\d+$/.test(word))
+    chosen.set(word.replace(/^--/, ''), /^\d+$/.test(number ?? '') ? Number(number) : undefined)
 }
 const seed = chosen.get('seed') ?? Date.now() % 1_000_000_000
 chosen.delete('seed')

@@ -1,0 +1,93 @@
+// Keeps the ProVerif models, their recorded results and the code's golden transcripts in step, without running ProVerif.
+
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { describe, expect, it } from 'vitest'
+import { root } from '../../scripts/paths.ts'
+import { modelNames, parseModel, problemsOf, readModel, readResults, transcriptDigest } from './models.ts'
+
+describe.each(modelNames())('the model %s', (name) => {
+  const model = readModel(name)
+
+  it('has current results with the expected verdicts', () => {
+    expect(problemsOf(model, readResults(name)), `Run \`npm run test:long -- proofs ${name}\``).toEqual([])
+  })
+
+  it('was written for the current golden transcripts', () => {
+    const current = model.transcripts.map(({ path }) => ({ path, digest: transcriptDigest(path) }))
+    const advice = `The protocol changed. Update proofs/${name}.pv to match it, including its @transcript line`
+    expect(model.transcripts, advice).toEqual(current)
+    expect(current).not.toEqual([])
+  })
+
+  it('shows that honest runs complete, and that a broken variant fails', () => {
+    expect(model.text).toContain('(* @reachable ')
+    const [original, ...variants] = model.cases
+    const refuted = variants.flatMap(({ expected }) =>
+      Object.keys(expected).filter(
+        (query) => expected[query] === 'false' && original?.expected[query] === 'true',
+      ),
+    )
+    expect(refuted).not.toEqual([])
+  })
+
+  it('names only source files that exist', () => {
+    const paths = model.text.match(
+      /\b(?:client|durable-objects|protocol|test|workers)\/[\w./-]+\.(?:ts|md)\b/g,
+    )
+    expect(paths?.filter((path) => !existsSync(join(root, path)))).toEqual([])
+  })
+})
+
+describe('the check of recorded results', () => {
+  const text = `(* @transcript a.test.ts 1 *)
+(* @holds secrecy *) query attacker(s).
+(* @reachable done *) query event(Done).
+process out(net, hash(s)); event Done`
+  const variants = '## leak\nfails: secrecy\n- hash(s)\n+ s\n'
+  const model = parseModel('library', text, variants)
+  const results = Object.fromEntries(
+    model.cases.map(({ name, digest, expected }) => [
+      name,
+      { digest, proverif: '', seconds: 0, verdicts: expected },
+    ]),
+  )
+
+  it('patches a variant, and keeps only its queries', () => {
+    expect(model.cases[1]?.source).toMatch(/attacker\(s\)\.\s+process out\(net, s\)/)
+    expect(model.cases.map(({ expected }) => expected)).toEqual([
+      { secrecy: 'true', done: 'false' },
+      { secrecy: 'false' },
+    ])
+  })
+
+  it('ignores comments and white space', () => {
+    expect(problemsOf(parseModel('library', `(* A note. *)\n\n${text}`, variants), results)).toEqual([])
+  })
+
+  it.each([
+    ['the library', 'another library', text, variants],
+    ['the model', 'library', text.replace('out(net', 'out(other'), variants],
+    ['a transcript', 'library', text.replace('ts 1', 'ts 2'), variants],
+    ['a variant', 'library', text, variants.replace('+ s', '+ (s, s)')],
+  ])('notices a change to %s', (_what, ...files) => {
+    expect(problemsOf(parseModel(...files), results)).not.toEqual([])
+  })
+
+  it.each(['true', 'unknown'] as const)('rejects a broken variant whose verdict is %s', (secrecy) => {
+    expect(problemsOf(model, { ...results, leak: { ...results.leak!, verdicts: { secrecy } } })).toHaveLength(
+      1,
+    )
+  })
+
+  it('rejects a query without an annotation, and a patch that does not apply', () => {
+    expect(() => parseModel('', `query attacker(t).\n${text}`, '')).toThrow('annotation')
+    expect(() => parseModel('', text, variants.replace('hash', 'mac'))).toThrow('matches 0 places')
+  })
+
+  it('digests the snapshots of a golden test, and nothing else in it', () => {
+    const digest = (source: string) => transcriptDigest('a.test.ts', source)
+    expect(digest('a.toMatchInlineSnapshot(`1`)')).toBe(digest('b.toMatchInlineSnapshot(\n`1`,\n)'))
+    expect(digest('a.toMatchInlineSnapshot(`1`)')).not.toBe(digest('a.toMatchInlineSnapshot(`2`)'))
+  })
+})
