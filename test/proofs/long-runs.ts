@@ -21,8 +21,8 @@ import {
 const { PROVERIF = 'proverif', PROOF_CASES = '', PROOF_SECONDS = '600' } = process.env
 
 const NOT_INSTALLED =
-  `ProVerif could not be started as "${PROVERIF}". Install it with \`opam install proverif\`, or build it from the source at ` +
-  'https://bblanche.gitlabpages.inria.fr/proverif/. Then put it on the PATH, or set PROVERIF to the path of the program.'
+  `ProVerif could not be started as "${PROVERIF}". These checks need ProVerif 2.05 (https://bblanche.gitlabpages.inria.fr/proverif/). ` +
+  'Put it on the PATH, or set PROVERIF to the path of the program.'
 
 function installedVersion(): string | undefined {
   const { stdout } = spawnSync(PROVERIF, ['-help'], { encoding: 'utf8' })
