@@ -1,11 +1,12 @@
 // Compares one topic relay object that has 5,000 sockets with a bare object that writes the same bytes to the same number of sockets.
 
 import { randomBytes } from 'node:crypto'
+import { nativeEd25519 } from '../protocol/core/crypto/ed25519.ts'
 import type { Subtle } from '../protocol/core/crypto/subtle-crypto.ts'
 import { nativeSignatures } from '../protocol/core/crypto/webcrypto.ts'
 import { identityFromSeed } from '../protocol/core/identity/keys.ts'
 import { FRAME, KEEP_ALIVE_PING, WIRE_VERSION } from '../protocol/core/wire/frame-registry.ts'
-import { nativeEd25519, type SigningSession, TopicSignatures } from '../protocol/topics/crypto/signatures.ts'
+import { type SigningSession, TopicSignatures } from '../protocol/topics/crypto/signatures.ts'
 import { encodeFrames, type TopicFrame } from '../protocol/topics/frames.ts'
 import { PUBLISHER_KEY_LIFETIME_MS, TOPIC_PING_MS } from '../protocol/topics/limits.ts'
 import { messageHeader } from '../protocol/topics/message.ts'

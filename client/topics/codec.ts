@@ -5,16 +5,10 @@
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
+import type { Ed25519 } from '../../protocol/core/crypto/ed25519.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
-import {
-  type Ed25519,
-  nativeEd25519,
-  type SigningSession,
-  TopicSignatures,
-  userOf,
-} from '../../protocol/topics/crypto/signatures.ts'
+import { type SigningSession, TopicSignatures, userOf } from '../../protocol/topics/crypto/signatures.ts'
 import type { Verdict } from '../../protocol/topics/gossip/types.ts'
 import {
   BODY_BYTES_MAX,
@@ -29,14 +23,7 @@ import {
   partsOf,
   type TopicMessage,
 } from '../../protocol/topics/message.ts'
-import {
-  type Contact,
-  compress,
-  decompress,
-  type FeatureHost,
-  loadFailed,
-  type Schema,
-} from '../core/index.ts'
+import { type Contact, compress, decompress, type FeatureHost, type Schema } from '../core/index.ts'
 
 /** A publisher key is replaced this long before it expires. */
 const RENEWAL_MS = 60_000
@@ -44,17 +31,6 @@ const RENEWAL_MS = 60_000
 export interface Checked {
   readonly verdict: Verdict
   readonly value?: unknown
-}
-
-/** Resolves to the platform's Ed25519 if that works, and otherwise loads an implementation in JavaScript. */
-export async function openEd25519(): Promise<Ed25519> {
-  const native = nativeEd25519(crypto.subtle as unknown as Subtle)
-  try {
-    await native.signingKey(new Uint8Array(SIZES.signatureSeed).fill(1))
-    return native
-  } catch {
-    return (await import('../../protocol/topics/crypto/pure-ed25519.ts').catch(loadFailed)).pureEd25519
-  }
 }
 
 export class TopicCodec {

@@ -3,9 +3,16 @@
 import { isReservedName, isRoomName, NAME_LENGTH_MAX } from '../../protocol/core/base/names.ts'
 import { PUBLIC, topicCipher } from '../../protocol/topics/crypto/password.ts'
 import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
-import { checkOptions, type Handle, hostOf, openHandle, subtleFor, type Waypost } from '../core/index.ts'
+import {
+  checkOptions,
+  type Handle,
+  hostOf,
+  openEd25519,
+  openHandle,
+  subtleFor,
+  type Waypost,
+} from '../core/index.ts'
 import type { Topic, TopicEvents, TopicOptions } from './api.ts'
-import { openEd25519 } from './codec.ts'
 import { Subscription } from './subscription.ts'
 
 export type { GossipSettings } from '../../protocol/topics/gossip/limits.ts'

@@ -1,9 +1,9 @@
 // An open topic. It hosts the gossip machine, and connects it to the relay, the neighbours and the application.
 
 import { withDeadline } from '../../protocol/core/base/promises.ts'
+import type { Ed25519 } from '../../protocol/core/crypto/ed25519.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
-import type { Ed25519 } from '../../protocol/topics/crypto/signatures.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
 import { Gossip } from '../../protocol/topics/gossip/machine.ts'

@@ -4,6 +4,7 @@
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { type PassSecrets, requiredSecret } from '../../protocol/core/admission/keys.ts'
 import { lazy, withDeadline } from '../../protocol/core/base/promises.ts'
+import { nativeEd25519 } from '../../protocol/core/crypto/ed25519.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { NOBODY } from '../../protocol/core/edge/budget/limits.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
@@ -16,7 +17,7 @@ import {
   relayObjectName,
   type TopicAddress,
 } from '../../protocol/topics/address.ts'
-import { nativeEd25519, relayKeys, TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
+import { relayKeys, TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import {
   PEER_BATCH_MAX,

@@ -1,9 +1,10 @@
 // Tests topics on a closed edge, with honest clients and with an attacker who crafts its own frames.
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
+import { openEd25519 } from '../../client/core/base/ed25519.ts'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { type Access, createToken } from '../../client/token.ts'
-import { openEd25519, TopicCodec } from '../../client/topics/codec.ts'
+import { TopicCodec } from '../../client/topics/codec.ts'
 import { RelaySocket } from '../../client/topics/subscription.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'

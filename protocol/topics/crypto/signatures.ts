@@ -3,8 +3,9 @@
 
 import { concat, equalBytes, Reader, utf8, Writer } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
-import { fromBase64url, fromHex, toHex } from '../../core/base/encoding.ts'
-import type { Subtle, SubtleKey } from '../../core/crypto/subtle-crypto.ts'
+import { toHex } from '../../core/base/encoding.ts'
+import { type Ed25519, type Ed25519Key, nativeEd25519 } from '../../core/crypto/ed25519.ts'
+import type { Subtle } from '../../core/crypto/subtle-crypto.ts'
 import { type Hash, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'
 import type { TopicAddress } from '../address.ts'
@@ -48,43 +49,10 @@ export async function relayKeys(
 }
 
 const PUBLISHER_KEY_CONTEXT = /* @__PURE__ */ utf8('waypost/1 topic publisher key')
-/** WebCrypto imports an Ed25519 seed only as PKCS #8 (RFC 8410). */
-const PKCS8_PREFIX = '302e020100300506032b657004220420'
-
-export interface Ed25519Key {
-  readonly publicKey: Uint8Array
-  sign(bytes: Uint8Array): Promise<Uint8Array>
-}
 
 export interface SigningSession {
   readonly publisherKey: PublisherKey
   sign(header: Uint8Array, body: Uint8Array): Promise<TopicMessage>
-}
-
-export interface Ed25519 {
-  signingKey(seed: Uint8Array): Promise<Ed25519Key>
-  /** May reject if the key or the signature is malformed. */
-  verify(publicKey: Uint8Array, signature: Uint8Array, signed: Uint8Array): Promise<boolean>
-}
-
-export function nativeEd25519(subtle: Subtle): Ed25519 {
-  const imported = new WeakMap<Uint8Array, Promise<SubtleKey>>()
-  return {
-    async signingKey(seed) {
-      const pkcs8 = concat([fromHex(PKCS8_PREFIX), seed])
-      const key = await subtle.importKey('pkcs8', pkcs8, 'Ed25519', true, ['sign'])
-      const { x } = (await subtle.exportKey('jwk', key)) as { readonly x: string }
-      return {
-        publicKey: fromBase64url(x) as Uint8Array,
-        sign: async (bytes) => new Uint8Array(await subtle.sign('Ed25519', key, bytes)),
-      }
-    },
-    async verify(publicKey, signature, signed) {
-      const key = imported.get(publicKey) ?? subtle.importKey('raw', publicKey, 'Ed25519', false, ['verify'])
-      imported.set(publicKey, key)
-      return subtle.verify('Ed25519', await key, signature, signed)
-    },
-  }
 }
 
 /** Returns the user JSON that the edge attached to a publisher key. Do not trust it until `isEndorsed` has resolved to true. */

@@ -3,8 +3,8 @@
 import { ed25519 } from '@noble/curves/ed25519.js'
 import { bytesToNumberLE } from '@noble/curves/utils.js'
 import { sha512 } from '@noble/hashes/sha2.js'
-import { concat, equalBytes } from '../../core/base/bytes.ts'
-import type { Ed25519 } from './signatures.ts'
+import { concat, equalBytes } from '../base/bytes.ts'
+import type { Ed25519 } from './ed25519.ts'
 
 const { Point } = ed25519
 const POINT_BYTES = 32

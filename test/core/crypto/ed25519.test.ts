@@ -4,10 +4,10 @@ import { ED25519_TORSION_SUBGROUP, ed25519 } from '@noble/curves/ed25519.js'
 import { bytesToNumberLE, numberToBytesLE } from '@noble/curves/utils.js'
 import { sha512 } from '@noble/hashes/sha2.js'
 import { expect, it } from 'vitest'
-import { concat, utf8 } from '../../protocol/core/base/bytes.ts'
-import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
-import { pureEd25519 } from '../../protocol/topics/crypto/pure-ed25519.ts'
-import { nativeEd25519 } from '../../protocol/topics/crypto/signatures.ts'
+import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
+import { nativeEd25519 } from '../../../protocol/core/crypto/ed25519.ts'
+import { pureEd25519 } from '../../../protocol/core/crypto/pure-ed25519.ts'
+import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 
 const native = nativeEd25519(crypto.subtle as unknown as Subtle)
 const { Point } = ed25519
