@@ -1,6 +1,9 @@
 // Stores identities in Node, each in its own SQLite file that only the user may read. The key is stored next to the data that it encrypts,
 // because Node has nowhere to hide it. Only a passphrase really protects the key.
 //
+// For the same reason, deleted rows must not linger in the files: an old ratchet key or the plaintext of sent mail would undo forward
+// secrecy. SQLite overwrites them in the database (`secure_delete`), and we empty its write-ahead log shortly after each write.
+//
 // Node's modules are taken from `process`, so that bundlers for web pages have nothing to resolve.
 
 import { concat, Reader, utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -8,6 +11,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { PEER_ID_BYTES } from '../../../protocol/core/identity/peer-id.ts'
+import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
 import {
   attempt,
   type Database,
@@ -50,6 +54,8 @@ const KEY_BYTES = 32
 const BUSY_TIMEOUT_MS = 5_000
 /** How often a process retries a lock that another process holds. */
 const LOCK_RETRY_MS = 100
+/** How long old rows stay in the write-ahead log. Emptying it waits for the disk, so the writes of this period share that cost. */
+const PURGE_DELAY_MS = 1_000
 /** SQLite's error codes for a corrupt file and for a file that is not a database. */
 const DAMAGED = [11, 26]
 const BUSY = 5
@@ -58,6 +64,7 @@ const SETUP = `
   PRAGMA busy_timeout = ${BUSY_TIMEOUT_MS};
   PRAGMA journal_mode = WAL;
   PRAGMA synchronous = FULL;
+  PRAGMA secure_delete = ON;
   CREATE TABLE IF NOT EXISTS rows (rowKey TEXT PRIMARY KEY, bytes BLOB NOT NULL);`
 
 /** Returns undefined outside Node. */
@@ -106,6 +113,7 @@ class SqliteDatabase implements Database {
   readonly #subtle: Subtle
   readonly #connection: Connection
   readonly #isDamaged: boolean = false
+  #purge: Alarm | undefined
 
   constructor(open: Sqlite['DatabaseSync'], path: string, subtle: Subtle) {
     this.#open = open
@@ -155,12 +163,23 @@ class SqliteDatabase implements Database {
           else put.run(rowKey, bytes)
         }
         this.#connection.exec('COMMIT')
+        this.#purge ??= setAlarm(nowMs() + PURGE_DELAY_MS, () => this.#purgeLog())
         return isValid
       } catch (problem) {
         this.#connection.exec('ROLLBACK')
         throw problem
       }
     })
+  }
+
+  #purgeLog(): void {
+    this.#purge?.cancel()
+    this.#purge = undefined
+    try {
+      this.#connection.exec('PRAGMA wal_checkpoint(TRUNCATE)')
+    } catch {
+      // The log still holds every commit. The next write reports a failing disk to its caller, or else tries this again.
+    }
   }
 
   #isCurrent({ name, token }: Fence): boolean {
@@ -188,6 +207,7 @@ class SqliteDatabase implements Database {
   }
 
   close(): void {
+    if (this.#purge !== undefined) this.#purgeLog()
     this.#connection.close()
   }
 }

@@ -26,7 +26,7 @@ import {
   SLOT_AT,
   salted,
 } from './envelope.ts'
-import { acceptSession, addressBox, introductionBox } from './initial-message.ts'
+import { acceptSession, addressBox, introductionBox, introductionPsk } from './initial-message.ts'
 import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
 import { isZero } from './layout.ts'
 import {
@@ -302,16 +302,16 @@ async function openIntroduction(
   suite: Suite,
   id: Uint8Array,
   prekeys: Prekeys,
-  { signedKey, shared, address }: PrekeyMatch,
+  { signed, signedKey, shared, address }: PrekeyMatch,
   envelope: Uint8Array,
   nowMs: number,
 ) {
   const { oneTimeId, ciphertext, session } = address
   const pair = await oneTimePair(suite, prekeys, address)
   if (typeof pair === 'string') return pair
-  const secret = await pair?.decapsulate(ciphertext)
-  if (pair !== undefined && secret === undefined) return 'not-a-key'
-  const psk = secret && { id: oneTimeId, key: secret }
+  const secret = await (pair ?? (await keyPairOf(suite, signed))).decapsulate(ciphertext)
+  if (secret === undefined) return 'not-a-key'
+  const psk = { id: oneTimeId, key: await introductionPsk(suite, secret) }
   const { key, nonce } = await introductionBox(suite, shared, id, psk)
   const end = bodyAt('first', envelope.length)
   const sealed = envelope.slice(INTRODUCTION_AT, end)
@@ -320,14 +320,11 @@ async function openIntroduction(
   if (initialMessage === undefined) return 'unopened'
   const oneTimeKey = pair?.publicKey
   const to = { recipient: id, signedPrekey: signedKey, oneTimeKey, oneTimeId, ciphertext }
-  return acceptSession(suite, to, session.slice(), initialMessage, nowMs)
+  return acceptSession(suite, to, session.slice(), secret, initialMessage, nowMs)
 }
 
-async function oneTimePair(suite: Suite, prekeys: Prekeys, { oneTimeId, ciphertext }: Address) {
-  if (isZero(oneTimeId)) {
-    if (!isZero(ciphertext)) return 'malformed'
-    return canRemember(prekeys) ? undefined : 'too-much-held'
-  }
+async function oneTimePair(suite: Suite, prekeys: Prekeys, { oneTimeId }: Address) {
+  if (isZero(oneTimeId)) return canRemember(prekeys) ? undefined : 'too-much-held'
   const oneTime = findOneTime(prekeys, oneTimeId)
   return oneTime === undefined ? 'prekey-used' : suite.kem.keyPair(oneTime.seed)
 }

@@ -14,7 +14,7 @@ export const SLOT_AT = 1 + SALT_BYTES + TAG_BYTES
 export const HEADER_BYTES = SIZES.kemCiphertext + SIZES.kemPublicKey + CREATED_AT_BYTES + 4 + 4
 const ADDRESS_BYTES = ID_BYTES + SIZES.kemCiphertext + SESSION_ID_BYTES + 4
 export const INTRODUCTION_BYTES =
-  SIZES.signaturePublicKey + SIZES.signature + 4 + CREATED_AT_BYTES + MAILBOX_BYTES + SIZES.kemPublicKey + 32
+  SIZES.signaturePublicKey + SIZES.signature + 4 + CREATED_AT_BYTES + MAILBOX_BYTES + SIZES.kemPublicKey
 
 export const ADDRESS_AT = SLOT_AT + SIZES.kemCiphertext
 export const INTRODUCTION_AT = ADDRESS_AT + ADDRESS_BYTES + SIZES.tag
@@ -65,7 +65,7 @@ export const HEADER = t.record({
   before: t.u32,
 })
 
-/** The part of a first message that names its one-time prekey and its session. */
+/** The part of a first message that names its one-time prekey and its session, and encapsulates the session's secret. */
 export const ADDRESS = t.record({
   oneTimeId: t.bytes(ID_BYTES),
   ciphertext: t.bytes(SIZES.kemCiphertext),
@@ -81,7 +81,6 @@ export const INITIAL_MESSAGE = t.record({
   createdAtMs: t.u48,
   mailbox: t.bytes(MAILBOX_BYTES),
   ratchetKey: t.bytes(SIZES.kemPublicKey),
-  secret: t.bytes(32),
 })
 
 export interface Outside {

@@ -1,6 +1,9 @@
 // Starts a session. The sender's introduction proves its identity, and is encrypted to the recipient's
 // prekeys. Its signature covers the recipient and those prekeys, so it cannot be forwarded to anyone else.
 // The signature does not cover the message content.
+//
+// The session's secret is encapsulated to the one-time prekey, or to the signed prekey if there is none. The sender stores and repeats only
+// the ciphertext, which it cannot decapsulate itself, so a thief of its storage cannot derive the keys of messages that it has sent.
 
 import { concat, equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -11,8 +14,8 @@ import { type Identity, peerIdOf } from '../../core/identity/keys.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_LATE_MS, MAIL_REPEAT_MS } from '../limits.ts'
 import type { MailDrop } from './drops.ts'
 import { INITIAL_MESSAGE, type SealingKey } from './envelope.ts'
-import { BOX_ADDRESS, BOX_INTRODUCTION, SIGN_FIRST, TRANSCRIPT } from './labels.ts'
-import { hourOf, ID_BYTES, SESSION_ID_BYTES, u32, u48 } from './layout.ts'
+import { BOX_ADDRESS, BOX_INTRODUCTION, INTRODUCTION_PSK, SIGN_FIRST, TRANSCRIPT } from './labels.ts'
+import { expand, hourOf, ID_BYTES, SESSION_ID_BYTES, u32, u48 } from './layout.ts'
 import type { Bundle } from './prekey-publication.ts'
 import { firstTurn, headerKeysOf } from './ratchet.ts'
 import type { Introduction, Session } from './session.ts'
@@ -33,6 +36,7 @@ export interface Addressed {
   /** Undefined if no one-time prekey is used. */
   readonly oneTimeKey: Uint8Array | undefined
   readonly oneTimeId: Uint8Array
+  /** Encapsulates the session's secret to the one-time prekey, or to the signed prekey if there is none. */
   readonly ciphertext: Uint8Array
 }
 
@@ -45,9 +49,9 @@ function transcriptOf(
   initialMessage: Omit<InitialMessage, 'publicKey' | 'signature'>,
 ): Promise<Uint8Array> {
   const { recipient, signedPrekey, oneTimeKey = NO_KEY, oneTimeId, ciphertext } = to
-  const { hour, createdAtMs, mailbox, ratchetKey, secret } = initialMessage
+  const { hour, createdAtMs, mailbox, ratchetKey } = initialMessage
   const keys = [recipient, signedPrekey, oneTimeKey, oneTimeId, ciphertext]
-  return hash.sha256(TRANSCRIPT, ...keys, sender, u32(hour), u48(createdAtMs), mailbox, ratchetKey, secret)
+  return hash.sha256(TRANSCRIPT, ...keys, sender, u32(hour), u48(createdAtMs), mailbox, ratchetKey)
 }
 
 /**
@@ -58,11 +62,16 @@ export function addressBox(suite: Suite, shared: Uint8Array, recipient: Uint8Arr
   return schedule(suite, shared, { info: concat([BOX_ADDRESS, recipient]) })
 }
 
+/** Derives HPKE's pre-shared key for the introduction. The sender stores this key, which does not reveal the session's secret. */
+export function introductionPsk({ hash }: Suite, secret: Uint8Array): Promise<Uint8Array> {
+  return expand(hash, secret, INTRODUCTION_PSK, [])
+}
+
 export function introductionBox(
   suite: Suite,
   shared: Uint8Array,
   recipient: Uint8Array,
-  psk: Psk | undefined,
+  psk: Psk,
 ): Promise<SealingKey> {
   return schedule(suite, shared, { info: concat([BOX_INTRODUCTION, recipient]), psk })
 }
@@ -74,28 +83,30 @@ export async function initiateSession(
   createdAtMs: number,
   nowMs: number,
 ): Promise<Session> {
-  const oneTime = bundle.oneTime && (await encapsulated(suite, bundle.oneTime.publicKey))
+  const prekey = bundle.oneTime?.publicKey ?? bundle.signedPrekey
+  const { ciphertext, sharedSecret: secret } = await encapsulated(suite, prekey)
   const to: Addressed = {
     recipient: bundle.owner,
     signedPrekey: bundle.signedPrekey,
     oneTimeKey: bundle.oneTime?.publicKey,
     oneTimeId: bundle.oneTime?.id ?? new Uint8Array(ID_BYTES),
-    ciphertext: oneTime?.ciphertext ?? new Uint8Array(SIZES.kemCiphertext),
+    ciphertext,
   }
   const seed = suite.random(SIZES.kemSeed)
   const { publicKey: ratchetKey } = await suite.kem.keyPair(seed)
-  const unsigned = { hour: hourOf(nowMs), createdAtMs, mailbox, ratchetKey, secret: suite.random(32) }
+  const unsigned = { hour: hourOf(nowMs), createdAtMs, mailbox, ratchetKey }
   const transcript = await transcriptOf(suite, to, identity.id, unsigned)
   const signature = await identity.key.sign(SIGN_FIRST, transcript)
   const introduction: Introduction = {
     signedPrekey: to.signedPrekey,
     oneTimeId: to.oneTimeId,
-    ciphertext: to.ciphertext,
-    oneTimeSecret: oneTime?.sharedSecret ?? new Uint8Array(SIZES.sharedSecret),
+    ciphertext,
+    psk: await introductionPsk(suite, secret),
     initialMessage: t.encode(INITIAL_MESSAGE, { ...unsigned, publicKey: identity.key.publicKey, signature }),
     untilMs: nowMs + MAIL_REPEAT_MS,
   }
-  const { root, chain } = await firstTurn(suite.hash, unsigned.secret, transcript)
+  const { root, chain } = await firstTurn(suite.hash, secret, transcript)
+  secret.fill(0)
   return {
     id: transcript.slice(0, SESSION_ID_BYTES),
     isVerified: true,
@@ -131,13 +142,14 @@ interface AcceptedSession {
 }
 
 /**
- * Verifies the peer's introduction and returns the new session. The cheap checks run before the signature
- * check.
+ * Verifies the peer's introduction and returns the new session. `secret` is what `to.ciphertext` encapsulates. The cheap checks run before
+ * the signature check.
  */
 export async function acceptSession(
   suite: Suite,
   to: Addressed,
   id: Uint8Array,
+  secret: Uint8Array,
   initialMessage: InitialMessage,
   nowMs: number,
 ): Promise<AcceptedSession | MailDrop> {
@@ -151,7 +163,7 @@ export async function acceptSession(
   const { publicKey, signature } = initialMessage
   if (!(await suite.signatures.verify(publicKey, SIGN_FIRST, transcript, signature))) return 'signature'
   if ((await suite.kem.encapsulate(initialMessage.ratchetKey)) === undefined) return 'not-a-key'
-  const { root, chain } = await firstTurn(suite.hash, initialMessage.secret, transcript)
+  const { root, chain } = await firstTurn(suite.hash, secret, transcript)
   const session: Session = {
     id,
     isVerified: false,

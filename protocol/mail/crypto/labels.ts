@@ -29,7 +29,8 @@ export const TRANSCRIPT = utf8('waypost/1 mail transcript')
 /** Label for the hash with which a device shows, in one session, that it also knows another. */
 export const DEVICE_PROOF = utf8('waypost/1 mail device proof')
 
-/** Labels for deriving the root key and chain key of a session's first turn from the introduction's secret. */
+/** Labels for deriving three keys from a session's secret: the introduction's pre-shared key, and the first turn's root key and chain key. */
+export const INTRODUCTION_PSK = utf8('waypost/1 mail first psk')
 export const FIRST_ROOT = utf8('waypost/1 mail first root')
 export const FIRST_CHAIN = utf8('waypost/1 mail first chain')
 /** Labels for deriving a turn's root key and chain key from the previous root key and the turn's shared secret. */

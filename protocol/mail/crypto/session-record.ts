@@ -176,7 +176,7 @@ async function sealFirst(
   content: Uint8Array,
   size: EnvelopeSize,
 ): Promise<Uint8Array> {
-  const { oneTimeId, ciphertext, oneTimeSecret, initialMessage, signedPrekey } = introduction
+  const { oneTimeId, ciphertext, psk, initialMessage, signedPrekey } = introduction
   const salt = suite.random(SALT_BYTES)
   const outside = writeOutside({ salt, tag: suite.random(TAG_BYTES) })
   const { ciphertext: slot, sharedSecret } = await encapsulated(suite, signedPrekey)
@@ -184,8 +184,7 @@ async function sealFirst(
   const address = await addressBox(suite, sharedSecret, recipient)
   const addressed = t.encode(ADDRESS, { oneTimeId, ciphertext, session: session.id, number })
   const withAddress = concat([open, await address.key.seal(address.nonce, open, addressed)])
-  const psk = oneTimeId.some((byte) => byte !== 0) ? { id: oneTimeId, key: oneTimeSecret } : undefined
-  const box = await introductionBox(suite, sharedSecret, recipient, psk)
+  const box = await introductionBox(suite, sharedSecret, recipient, { id: oneTimeId, key: psk })
   const before = concat([withAddress, await box.key.seal(box.nonce, withAddress, initialMessage)])
   return sealBody(await salted(suite, messageKey, SEAL_BODY, salt), before, content, size)
 }

@@ -38,13 +38,18 @@ const RECEIVING_CHAIN = t.record({
 })
 export type ReceivingChain = t.Infer<typeof RECEIVING_CHAIN>
 
-/** Introduces this client to a new peer. It is included in every message until the peer replies. */
+/**
+ * Introduces this client to a new peer. It is included in every message until the peer replies. It must not contain the session's secret,
+ * from which the keys of all those messages can be derived.
+ */
 const INTRODUCTION = t.record({
   signedPrekey: publicKey,
-  /** If no one-time prekey was used, this field and the next two are all zeros. */
+  /** If no one-time prekey was used, this field is all zeros. */
   oneTimeId: copied(ID_BYTES),
+  /** Encapsulates the session's secret to the one-time prekey, or to the signed prekey if there is none. */
   ciphertext,
-  oneTimeSecret: copied(SIZES.sharedSecret),
+  /** HPKE's pre-shared key for encrypting `initialMessage`. */
+  psk: key,
   /** The encoded `InitialMessage`, before encryption. */
   initialMessage: copied(INTRODUCTION_BYTES),
   untilMs: t.u48,

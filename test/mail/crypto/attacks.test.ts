@@ -24,7 +24,7 @@ const FIRST = {
   slot: 33,
   address: 1_153,
   introduction: 2_317,
-  body: 8_884,
+  body: 8_852,
 } as const
 
 /** Returns the number of positions at which the two arrays have the same byte, and the length of the longest matching run. */

@@ -6,6 +6,7 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../../protocol/core/identity/keys.ts'
 import { bodyAt, HEADER_BYTES, headerAt } from '../../../protocol/mail/crypto/envelope.ts'
+import { encapsulated, introductionPsk } from '../../../protocol/mail/crypto/initial-message.ts'
 import { makePrekeys, NO_PREKEYS } from '../../../protocol/mail/crypto/prekeys.ts'
 import type { SendingPhase, Session } from '../../../protocol/mail/crypto/session.ts'
 import { newSessionRecord, seal } from '../../../protocol/mail/crypto/session-record.ts'
@@ -71,11 +72,13 @@ describe('an unknown sender', () => {
     const { sessions } = alice.with(mallory)!
     const [session] = sessions
     const phase = session!.phase as SendingPhase
+    const { ciphertext, sharedSecret } = await encapsulated(suite, bundle.signedPrekey)
     const introduction = {
       ...phase.introduction!,
       signedPrekey: bundle.signedPrekey,
       oneTimeId: new Uint8Array(8),
-      ciphertext: new Uint8Array(1_120),
+      ciphertext,
+      psk: await introductionPsk(suite, sharedSecret),
     }
     const moved = { ...session!, phase: { ...phase, introduction } }
     const stolen = { ...newSessionRecord(bob.id, NOW), sessions: [moved] }
@@ -154,10 +157,18 @@ describe('an unknown sender', () => {
   it('cannot send two versions of the same first message', async () => {
     const { alice, bob } = await pairOf(suite)
     await alice.writes(bob, 'begins', { oneTime: false })
+    const { signedPrekey } = await alice.draws(bob, false)
+    const { ciphertext, sharedSecret } = await encapsulated(suite, signedPrekey)
+    cheats(alice, ({ introduction }) => ({ introduction: { ...introduction, ciphertext } }))
+    expect(await bob.reads(await alice.writes(bob, 'x'))).toBe('(unopened)')
+    // With the matching pre-shared key the introduction can be decrypted, but its transcript covers the first ciphertext.
+    const psk = await introductionPsk(suite, sharedSecret)
+    cheats(alice, ({ introduction }) => ({ introduction: { ...introduction, psk } }))
+    expect(await bob.reads(await alice.writes(bob, 'x'))).toBe('(misaddressed)')
     cheats(alice, ({ introduction }) => ({
-      introduction: { ...introduction, ciphertext: suite.random(1_120) },
+      introduction: { ...introduction, ciphertext: new Uint8Array(1_120) },
     }))
-    expect(await bob.reads(await alice.writes(bob, 'x'))).toBe('(malformed)')
+    expect(await bob.reads(await alice.writes(bob, 'x'))).toBe('(not-a-key)')
   })
 
   it('needs a one-time prekey for its first message if the list of known sessions is full', async () => {

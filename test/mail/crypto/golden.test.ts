@@ -38,10 +38,10 @@ describe('mail encryption', () => {
   it('matches the golden bytes of a first message, a reply, a larger message, and a first message without a one-time prekey', () => {
     expect(envelopes.map(digest)).toMatchInlineSnapshot(`
       [
-        "16384 c8cf2c19e2f6cfd8b812073655ba3c384f5e841437a7b5758d3da37ce39b17fb 01a2b9b6a32e7b8497051e0d68bb08a7..24e812b3176c4b2b",
-        "4096 faa75cb369a61ce7d63d57c551d859af47e6456754042632a6c98dcd182660a7 01af44618ae2ec8e534be4be31be6a24..c5f0c9a753dc431c",
-        "16384 18ade4c7f315c1061add00571addf04061067080c152f46c9dbe91c0339531d0 01f1bd8d33d0433007a392ccba9e977a..47682a69e8e072e7",
-        "16384 1c4b8ea87b41fbef513ecf4448faee91ab37d39e4c943cfdcd63652e97a57ffd 01bc364fae57a500f08a09f5806a12bb..191d2727bba8c011",
+        "16384 f7ef4662ba32a0dbbe2b0a08f1f60211bcbb756805bc80a91febf5204224cbc7 01055cc05df1642873a1dfab549f6ea3..7ddee1e12e793f60",
+        "4096 0d577fbc58917eb7d82ef3d39c82463ae7b8e7715c9074693466dbb34d790bce 01da3a931bd024567ce3bc96443032be..0f56009c5f775309",
+        "16384 16c8a6a3f2ef4a3030b1a2d0d6ee47a74d67df728985a4431549ef62aea02cb3 0141169f6c18f9ef339acfa93db2156b..4aab28188f2406c1",
+        "16384 bb0a3869633a809241cbe4344a5215701fc1b336d9865c4b7888260a8ab7b47c 01bc364fae57a500f08a09f5806a12bb..c9b0f4378cfd7453",
       ]
     `)
   })
@@ -49,9 +49,9 @@ describe('mail encryption', () => {
   it('matches the golden bytes of the session ids', () => {
     expect([...alice.book, ...bob.book].map(({ sessions }) => hex(sessions[0]!.id))).toMatchInlineSnapshot(`
       [
-        "c2d036d0a95d3005444aa46b1366adf0",
-        "0d65a24f31369c4835654a173a27d945",
-        "c2d036d0a95d3005444aa46b1366adf0",
+        "8cb6eb28ab7e82716840698c1e3a6427",
+        "3fc0c9b2d7b4915e0be9760ab7e5989e",
+        "8cb6eb28ab7e82716840698c1e3a6427",
       ]
     `)
   })
@@ -61,9 +61,9 @@ describe('mail encryption', () => {
     expect(kept.map(digest)).toMatchInlineSnapshot(`
       [
         "95 19d79887d5977c3ab54b715c56a1425fc408251b028be744eb3740da5a334b1a 010001416ce19a3007ca9a873ffa5191..ab430007a7680000",
-        "2751 bca11d8f2afc99cbcb022b3d8ae3c9716602258121fe10289e4fda5b2c75e137 01668847a794c8144b69e09095c7de6f..d8df000000010000",
-        "11512 2f01ba1013570043b061b85c25d083b45b37b0b876c985ca6a0067a4e2b9e7d5 014907afbe80f2b472cf4bf26f6222f7..840b587c0dba0000",
-        "2719 8bef09854c78ed36c575ff4020703934d06c16d44725a8fc4b57c12879f6bbf2 0148dbea384a3d2999c105a51443f5ea..99bb000000010000",
+        "2751 18f66fe056c30eb8f1ae4a7b93ad2afa86676cc8daa4c76015626559922d91da 01668847a794c8144b69e09095c7de6f..95ca000000010000",
+        "11480 67b917fe24daf855029420b1ea71d8b9e114edc8d548e28bbc29884f299c8c3c 014907afbe80f2b472cf4bf26f6222f7..17d9d553c2cc0000",
+        "2719 6443e6bb796ccead4a0031e7fb465cab3a48334b281c588c799d7f3961947806 0148dbea384a3d2999c105a51443f5ea..86e1000000010000",
       ]
     `)
   })
@@ -74,9 +74,9 @@ describe('an envelope', () => {
     const all = MAIL_ENVELOPE_CLASSES.map((size) => [contentMax('first', size), contentMax('later', size)])
     expect(all).toEqual([
       [undefined, 1_677],
-      [7_480, 12_845],
-      [56_632, 61_997],
-      [253_240, 258_605],
+      [7_512, 12_845],
+      [56_664, 61_997],
+      [253_272, 258_605],
     ])
   })
 
@@ -89,9 +89,9 @@ describe('an envelope', () => {
       else expect((await next).length).toBe(MAIL_ENVELOPE_CLASSES[i + 1])
     }
     const carol = await Correspondent.no(suite, 4, 0)
-    await expect(bob.writes(carol, new Uint8Array(253_241))).rejects.toThrow(RangeError)
-    const largest = await bob.writes(carol, new Uint8Array(253_240).fill(7))
-    expect([largest.length, (await carol.reads(largest)).length]).toEqual([256 * 1_024, 253_240])
+    await expect(bob.writes(carol, new Uint8Array(253_273))).rejects.toThrow(RangeError)
+    const largest = await bob.writes(carol, new Uint8Array(253_272).fill(7))
+    expect([largest.length, (await carol.reads(largest)).length]).toEqual([256 * 1_024, 253_272])
   })
 })
 
@@ -121,6 +121,34 @@ const u32 = (value: number) => {
   bytes.writeUInt32BE(value)
   return bytes
 }
+
+describe('a first message', () => {
+  it.each([1, 0])(
+    "can be decrypted by following the README, given the recipient's keys (%i one-time prekeys)",
+    async (count) => {
+      const [one, other] = [await Correspondent.no(suite, 7, 0), await Correspondent.no(suite, 8, count)]
+      const envelope = await one.writes(other, 'hello')
+      const [session] = one.with(other)!.sessions
+      const { introduction } = session!.phase as SendingPhase
+      const { signedPrekey, oneTimeId, ciphertext, initialMessage, psk } = introduction!
+      const pair = await suite.kem.keyPair((other.prekeys.oneTime[0] ?? other.prekeys.signed[0]!).seed)
+      const secret = (await pair.decapsulate(ciphertext))!
+      const oneTimeKey = count > 0 ? pair.publicKey : new Uint8Array(1_216)
+      const parts = [other.id, signedPrekey, oneTimeKey, oneTimeId, ciphertext, one.id]
+      const transcript = createHash('sha256')
+        .update('waypost/1 mail transcript')
+        .update(Buffer.concat([...parts, initialMessage.subarray(1_952 + 3_309)]))
+        .digest()
+      expect([psk, session!.root].map(hex)).toEqual(
+        [expand(secret, 'first psk', []), expand(secret, 'first root', [transcript])].map(hex),
+      )
+      const messageKey = expand(expand(secret, 'first chain', [transcript]), 'message', [])
+      const [salt, before] = [envelope.subarray(1, 17), envelope.subarray(0, 8_852)]
+      const body = unseal(messageKey, 'body', salt, before, envelope.subarray(8_852))
+      expect(body.subarray(0, 9).toString('latin1')).toBe('\0\0\0\x05hello')
+    },
+  )
+})
 
 describe('a message in an established session', () => {
   it("can be decrypted by following the README, given the previous root key and the recipient's ratchet key", async () => {

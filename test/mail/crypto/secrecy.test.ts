@@ -11,6 +11,7 @@ import { forgetOldKeys } from '../../../protocol/mail/crypto/session-record.ts'
 import { MAIL_CHAINS_MAX, MAIL_LATE_MS, MAIL_SKIPPED_MAX } from '../../../protocol/mail/limits.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { acquainted, type Correspondent, DAY, NOW, pairOf } from './correspondents.ts'
+import { Thief } from './thief.ts'
 
 let suite: Suite
 beforeAll(async () => {
@@ -30,8 +31,43 @@ async function canRead(thief: Correspondent, envelopes: readonly Uint8Array[]): 
   return all
 }
 
+const storedBy = (peer: Correspondent) => [peer.kept().prekeys, ...peer.kept().book]
+
+describe.each([
+  { oneTime: true, how: 'with' },
+  { oneTime: false, how: 'without' },
+])('in a session that began $how a one-time prekey', ({ oneTime }) => {
+  it("the sender's stored state reveals no unanswered message, even if the first ones were lost", async () => {
+    const thief = new Thief(suite)
+    const { alice, bob } = await pairOf(thief.suite)
+    const envelopes: Uint8Array[] = []
+    for (const text of ['lost', 'late', 'on time']) envelopes.push(await alice.writes(bob, text, { oneTime }))
+    const stolen = storedBy(alice)
+    expect([await bob.reads(envelopes[2]!), await bob.reads(envelopes[1]!)]).toEqual(['on time', 'late'])
+    // The thief does get the rest of the turn, which shows that its attack works.
+    envelopes.push(await alice.writes(bob, 'after the theft'))
+    expect(thief.reads(stolen, envelopes)).toEqual([false, false, false, true])
+  })
+
+  it('the stored state of both peers together reveals no message that has been read', async () => {
+    const thief = new Thief(suite)
+    const { alice, bob } = await pairOf(thief.suite)
+    const envelopes: Uint8Array[] = []
+    for (const from of [alice, alice, bob, bob, alice, bob, alice]) {
+      const to = from === alice ? bob : alice
+      envelopes.push(await from.writes(to, 'text', { oneTime }))
+      expect(await to.reads(envelopes.at(-1)!)).toBe('text')
+      // The exception is turn 0 without a one-time prekey, for as long as the recipient has the signed prekey.
+      const isExposed = envelopes.map((_, i) => !oneTime && i < 2)
+      expect(thief.reads(storedBy(alice), envelopes)).not.toContain(true)
+      expect(thief.reads(storedBy(bob), envelopes)).toEqual(isExposed)
+      expect(thief.reads([...storedBy(alice), ...storedBy(bob)], envelopes)).toEqual(isExposed)
+    }
+  })
+})
+
 describe('earlier messages', () => {
-  it('stay secret if all stored state is stolen', async () => {
+  it("stay secret if all of the recipient's stored state is stolen", async () => {
     const { alice, bob } = await pairOf(suite)
     const envelopes: Uint8Array[] = []
     for (const text of ['first', 'again first']) envelopes.push(await alice.writes(bob, text))
