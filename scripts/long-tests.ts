@@ -43,6 +43,10 @@ for (const name of chosen.size === 0 ? all : chosen.keys()) {
     throw new RangeError(`${feature} has no run "${name}", only ${Object.keys(runs).join(', ')}`)
   const size = chosen.get(name) ?? run.size ?? 1
   print(`\n── ${feature} --${name} ${size} --seed ${seed}`)
+  if (chosen.size === 0 && run.skipReason !== undefined) {
+    print(`Skipped, because ${run.skipReason}.`)
+    continue
+  }
   const startedMs = performance.now()
   const { faults, counts } = await run.run(size, { seed, print })
   for (const [what, count] of Object.entries(counts)) print(`${what.padEnd(24)} ${count}`)

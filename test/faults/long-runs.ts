@@ -2,8 +2,10 @@
 // details.
 
 import { setMaxListeners } from 'node:events'
-import { availableParallelism } from 'node:os'
+import { availableParallelism, loadavg } from 'node:os'
 import type { LongRun, LongRunOptions, LongRunResult, LongRuns } from '../support/long-run.ts'
+import { findProgram } from '../support/platforms/programs.ts'
+import { MISSING_SEAWEED } from '../support/seaweed.ts'
 import { REPRODUCTION_NAMES, reproduce } from './reproductions.ts'
 import { runScenario, type Scenario, summarize } from './run-scenario.ts'
 import { onCluster, SCENARIOS, SELF_HOSTED_SCENARIOS, SHORT_SCENARIO } from './scenarios.ts'
@@ -60,6 +62,7 @@ async function runJobs(
           : (totals[what] ?? 0) + count
       const details = [
         `${Math.round((performance.now() - startedMs) / 1_000)} s`,
+        `load ${loadavg()[0]?.toFixed(1)}`,
         ...Object.entries(counts).map(([what, count]) => `${count} ${what}`),
       ]
       print(
@@ -114,6 +117,7 @@ export const runs: LongRuns = {
   // Three nodes and an S3 server need about as much CPU as four other jobs.
   clustered: {
     size: 1,
+    skipReason: findProgram('weed') === undefined ? MISSING_SEAWEED : undefined,
     run: scenarios(
       ['node-loss', 'rolling-restart', ...Object.keys(SCENARIOS).map(clustered)],
       Math.ceil(JOBS_AT_ONCE / 4),

@@ -6,6 +6,7 @@ import { appendFileSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { workerBundle } from '../../bench/server.ts'
 import { root } from '../../scripts/paths.ts'
 import { bundled } from '../support/bundles.ts'
@@ -14,6 +15,10 @@ import { ADMIN_TOKEN } from '../support/cli.ts'
 import { type EdgeVars, freePort, sourceConfig, TEST_VARS } from '../support/local-edge.ts'
 import { type Bucket, startBucket } from '../support/seaweed.ts'
 import { ServedEdge } from '../support/served-edge.ts'
+
+/** systemd restarts a node every second for ever. We give up after this many attempts, so that a broken run ends. */
+const STARTS_MAX = 20
+const RESTART_MS = 1_000
 
 let built: Promise<void> | undefined
 
@@ -43,10 +48,12 @@ async function writeApplication(folder: string): Promise<void> {
 class Node {
   readonly server: ServedEdge
   readonly #log: (text: string) => void
+  readonly #isInCluster: boolean
   #queue: Promise<unknown> = Promise.resolve()
   #shouldRun = false
 
-  constructor(server: ServedEdge, log: (text: string) => void) {
+  constructor(server: ServedEdge, log: (text: string) => void, isInCluster: boolean) {
+    this.#isInCluster = isInCluster
     this.server = server
     this.#log = log
   }
@@ -68,9 +75,16 @@ class Node {
     })
   }
 
-  async #start(): Promise<void> {
+  async #start(attempt = 1): Promise<void> {
     if (!this.#shouldRun || this.server.isRunning) return
-    await this.server.up()
+    try {
+      await this.server.up()
+    } catch (error) {
+      // A node exits if the bucket fails its first request. A single server depends on nothing, so it has no such excuse.
+      if (attempt === STARTS_MAX || !this.#isInCluster) throw error
+      this.#log('The supervisor restarts this node, because it failed to start.\n')
+      return sleep(RESTART_MS).then(() => this.#start(attempt + 1))
+    }
     // A node exits by itself if it has lost its lease, for example because it was frozen.
     this.server.exited
       .then(() => this.#enqueue(() => this.#start()))
@@ -140,7 +154,11 @@ export class SelfHostedEdge {
       const args = bucket ? ['--cluster', bucket.url, '--node', `127.0.0.1:${await freePort()}`] : []
       const onLog = (text: string) => appendFileSync(join(logFolder, `node-${index}.log`), text)
       this.nodes.push(
-        new Node(new ServedEdge(await freePort(), { folder: this.#folder, args, env, onLog }), onLog),
+        new Node(
+          new ServedEdge(await freePort(), { folder: this.#folder, args, env, onLog }),
+          onLog,
+          count > 1,
+        ),
       )
     }
     await this.up()

@@ -20,8 +20,9 @@ import { ADMIN_TOKEN, runCli } from '../support/cli.ts'
 import { openClient, openRoom } from '../support/clients.ts'
 import { freePort, LocalEdge } from '../support/local-edge.ts'
 import { TEST_SECRET } from '../support/passes.ts'
+import { findProgram } from '../support/platforms/programs.ts'
 import { startBucket } from '../support/seaweed.ts'
-import { findProgram, ServedEdge } from '../support/served-edge.ts'
+import { ServedEdge } from '../support/served-edge.ts'
 
 const app = new ExampleApp('chat')
 mkdirSync(join(app.folder, 'site'))
@@ -205,7 +206,7 @@ function runUntilTestEnds(program: string, ...args: string[]): void {
   })
 }
 
-it.runIf(['caddy', 'turnserver', 'curl'].every(findProgram))(
+it.runIf(['caddy', 'turnserver', 'curl'].every((name) => findProgram(name)))(
   'works behind Caddy and with coturn, as documented',
   async () => {
     const [tlsPort, turnPort] = [await freePort(), await freePort()]
@@ -263,7 +264,7 @@ it.runIf(['caddy', 'turnserver', 'curl'].every(findProgram))(
   },
 )
 
-it.runIf(['caddy', 'weed'].every(findProgram))(
+it.runIf(['caddy', 'weed'].every((name) => findProgram(name)))(
   'moves into a cluster behind Caddy, and out again after a node and its disk are lost',
   { timeout: 300_000 },
   async () => {

@@ -5,6 +5,8 @@ export interface LongRun {
   readonly size?: number
   /** True if another run includes this run. In that case, it is executed separately only when the command line names it. */
   readonly isPartOfAnother?: boolean
+  /** Why this machine cannot do the run. It is then skipped, unless the command line names it. */
+  readonly skipReason?: string
   run(size: number, options: LongRunOptions): Promise<LongRunResult> | LongRunResult
 }
 

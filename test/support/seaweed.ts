@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { freePort } from './local-edge.ts'
-import { findProgram } from './served-edge.ts'
+import { findProgram } from './platforms/programs.ts'
 
 export interface Bucket {
   readonly url: string
@@ -18,13 +18,18 @@ export interface Bucket {
 }
 
 const KEYS = { accessKey: 'waypost', secretKey: 'of-no-deployment' }
+export const MISSING_SEAWEED = 'SeaweedFS (`weed`) is not on the PATH; see test/faults/README.md'
 const START_MS = 120_000
 
 export async function startBucket(logFile: string): Promise<Bucket> {
   const weed = findProgram('weed')
-  if (weed === undefined) throw new Error('SeaweedFS (`weed`) is not on the PATH; see test/faults/README.md')
+  if (weed === undefined) throw new Error(MISSING_SEAWEED)
   const folder = mkdtempSync(join(tmpdir(), 'waypost-bucket-'))
-  const identities = [{ name: 'waypost', credentials: [KEYS], actions: ['Admin', 'Read', 'Write', 'List'] }]
+  const identities = [
+    { name: 'waypost', credentials: [KEYS], actions: ['Admin', 'Read', 'Write', 'List'] },
+    // This lets us try a write without signing it. workerd's files are in another folder.
+    { name: 'anonymous', actions: ['Write:waypost/probe/*'] },
+  ]
   writeFileSync(join(folder, 's3.json'), JSON.stringify({ identities }))
   const options: Record<string, string | number | boolean> = {
     dir: folder,
@@ -55,10 +60,12 @@ export async function startBucket(logFile: string): Promise<Bucket> {
     rmSync(folder, { recursive: true, force: true })
   }
   const endpoint = `http://127.0.0.1:${options['s3.port']}`
-  // A bucket is a folder of the filer, so writing a file creates it, and shows that the volume server is ready too.
-  const firstFile = `http://127.0.0.1:${options['filer.port']}/buckets/waypost/ready`
+  // A bucket is a folder of the filer, so writing a file there creates it. The S3 gateway listens before it can reach the filer and the
+  // volume server, so only a write through the gateway shows that it is ready.
+  const write = async (url: string) => (await fetch(url, { method: 'PUT', body: 'yes' })).ok
   const isReady = async () =>
-    (await fetch(endpoint)) && (await fetch(firstFile, { method: 'PUT', body: 'yes' })).ok
+    (await write(`http://127.0.0.1:${options['filer.port']}/buckets/waypost/ready`)) &&
+    (await write(`${endpoint}/waypost/probe/ready`))
   for (const endMs = performance.now() + START_MS; !(await isReady().catch(() => false)); await sleep(250))
     if (performance.now() > endMs || child.exitCode !== null) {
       await stop()

@@ -3,9 +3,9 @@
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { delimiter, join } from 'node:path'
+import { join } from 'node:path'
 import { parseEnv } from 'node:util'
 import { CLI } from './cli.ts'
 import { freePort } from './local-edge.ts'
@@ -19,13 +19,6 @@ export interface ServedOptions {
   readonly env?: object
   readonly onLog?: (text: string) => void
 }
-
-/** Returns the path of a program on the PATH, or undefined if it is not installed. */
-export const findProgram = (name: string) =>
-  (process.env.PATH ?? '')
-    .split(delimiter)
-    .map((folder) => join(folder, name))
-    .find((path) => existsSync(path))
 
 export class ServedEdge implements AsyncDisposable {
   readonly port: number

@@ -19,7 +19,8 @@ export const RUNTIMES_FOLDER = join(import.meta.dirname, 'runtimes')
 const START_TIMEOUT_MS = 90_000
 const OUTPUT_LENGTH_MAX = 4_000
 
-function onPath(...commands: string[]): string | undefined {
+/** Returns the path of the first of these commands that is installed, or undefined if none is. */
+export function findProgram(...commands: string[]): string | undefined {
   const folders = [
     join(RUNTIMES_FOLDER, 'node_modules', '.bin'),
     ...(process.env.PATH ?? '').split(delimiter),
@@ -28,24 +29,24 @@ function onPath(...commands: string[]): string | undefined {
 }
 
 /** Returns the executable of a platform, or undefined if it is not installed. A variable such as WAYPOST_FIREFOX takes precedence. */
-export async function findProgram(name: PlatformName): Promise<string | undefined> {
+async function findPlatform(name: PlatformName): Promise<string | undefined> {
   if (name === 'Chromium') return findBrowser()
   const named = process.env[`WAYPOST_${name.toUpperCase()}`]
   if (named) return named
   if (name === 'Node') return process.execPath
-  if (name === 'Firefox') return onPath('firefox-esr', 'firefox')
-  if (name === 'WebKit') return onPath('Xvfb') && onPath('WebKitWebDriver')
-  return onPath(name.toLowerCase())
+  if (name === 'Firefox') return findProgram('firefox-esr', 'firefox')
+  if (name === 'WebKit') return findProgram('Xvfb') && findProgram('WebKitWebDriver')
+  return findProgram(name.toLowerCase())
 }
 
 export async function missingPlatforms(): Promise<PlatformName[]> {
   const all = [...BROWSERS, ...RUNTIMES]
-  const paths = await Promise.all(all.map(findProgram))
+  const paths = await Promise.all(all.map(findPlatform))
   return all.filter((_, index) => paths[index] === undefined)
 }
 
 export async function requireProgram(name: PlatformName): Promise<string> {
-  const path = await findProgram(name)
+  const path = await findPlatform(name)
   if (path === undefined)
     throw new Error(`${name} is not installed. \`npm run install:platforms\` installs it.`)
   return path
