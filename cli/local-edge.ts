@@ -54,7 +54,7 @@ export function startLocalEdge(options: LocalEdgeOptions): Promise<LocalEdge> {
 }
 
 /** Runs `workerd serve`, and resolves once it listens. `folder` is one from which workerd can be imported. */
-export async function startWorkerd(folder: string, args: readonly string[], env = {}): Promise<LocalEdge> {
+export async function startWorkerd(folder: string, args: readonly string[], env = {}) {
   const child = spawn(workerdBinary(folder), ['serve', '--experimental', '--control-fd=3', ...args], {
     stdio: ['ignore', 'inherit', 'inherit', 'pipe'],
     env: { ...process.env, ...env },
@@ -71,7 +71,7 @@ export async function startWorkerd(folder: string, args: readonly string[], env 
     return ended
   }
   try {
-    return { port: await listeningPort(child), ended, stop }
+    return { port: await listeningPort(child), child, ended, stop }
   } catch (error) {
     await stop()
     throw error

@@ -12,23 +12,24 @@
 //   worker/        the generated Worker and the copy of the site, which are replaced on each start
 //   lock           held while the server runs
 
+import type { ChildProcess } from 'node:child_process'
 import {
   appendFileSync,
   existsSync,
-  globSync,
   mkdirSync,
   readFileSync,
   realpathSync,
   rmSync,
-  statSync,
   writeFileSync,
 } from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join, resolve } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { parseEnv } from 'node:util'
 import { CommandError } from './command-error.ts'
 import { newSecret } from './dev-vars.ts'
+import { removeEmptyDatabases } from './empty-databases.ts'
 import { BUILT_EDGE, startWorkerd } from './local-edge.ts'
 import { type Project, readPackageJson } from './project.ts'
 import { onParentExit, testedVersion, toolFolder } from './tools.ts'
@@ -57,8 +58,7 @@ const DRAIN_MS = 2_000
 /** A cluster node hands its objects over and exits by itself within eight seconds. Docker allows ten. */
 const HANDOVER_MS = 9_000
 
-/** A SQLite file of one page holds only the header, because every table needs a page of its own. */
-const EMPTY_DATABASE_BYTES = 4_096
+const SWEEP_MS = 30_000
 
 const say = (text: string) => void process.stdout.write(`${text}\n`)
 
@@ -84,7 +84,7 @@ export async function serve(project: Project, folder: string | undefined, option
   const data = realpathSync(chosen)
   const [work, state, settingsFile] = [join(data, 'worker'), join(data, 'state'), join(data, 'settings.env')]
   const lock = lockFolder(data)
-  if (cluster === undefined) removeLeftovers(state)
+  if (cluster === undefined) rmSync(join(state, 'cache'), { recursive: true, force: true })
 
   const overrides = await readOverrides(settingsFile, cluster !== undefined)
   const config = await workerdConfig(project, work, site, overrides, proxy)
@@ -113,6 +113,7 @@ export async function serve(project: Project, folder: string | undefined, option
       'Without TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, everyone who can reach this edge can use it.',
     )
 
+  if (cluster === undefined && process.platform === 'linux') void sweep(state, workerd.child)
   if (!(await Promise.race([stopped, workerd.ended])))
     throw new CommandError('workerd has stopped.', 'See its output above for the cause.')
   await workerd.stop(cluster === undefined ? DRAIN_MS : HANDOVER_MS)
@@ -138,17 +139,12 @@ function lockFolder(data: string): DatabaseSync {
   }
 }
 
-/**
- * workerd creates a database for every object that is ever used, including rooms that store nothing, and never removes it. This removes
- * the empty ones, and the cache. It is safe only while workerd is not running.
- */
-function removeLeftovers(state: string): void {
-  rmSync(join(state, 'cache'), { recursive: true, force: true })
-  for (const name of globSync('*/*.sqlite', { cwd: state })) {
-    const path = join(state, name)
-    // After a crash, an object's data may be only in its write-ahead log.
-    if (statSync(path).size <= EMPTY_DATABASE_BYTES && !existsSync(`${path}-wal`)) rmSync(path)
-  }
+/** Runs until workerd has ended. A failed sweep loses nothing, so the server keeps running. */
+async function sweep(state: string, child: ChildProcess): Promise<void> {
+  for (; child.exitCode === null; await sleep(SWEEP_MS, null, { ref: false }))
+    await removeEmptyDatabases(state, child).catch((error) =>
+      say(`Could not remove empty databases: ${error}`),
+    )
 }
 
 /** Returns the contents of the settings file, overridden by any of the edge's settings in the environment. Creates missing secrets. */

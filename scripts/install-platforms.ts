@@ -1,27 +1,59 @@
 // `npm run install:platforms` installs what the conformance suite needs besides Chromium and Node: Debian's builds of Firefox and WebKitGTK,
 // and the pinned releases of Bun and Deno. It fails if any of them is still missing afterwards, so that CI cannot skip one unnoticed.
+//
+// If it can, it also fetches Debian's Caddy and coturn for the self-hosting tests. It only unpacks those two, because installing them would
+// start a web server and a TURN relay on this machine, now and after every boot.
 
 import { spawnSync } from 'node:child_process'
-import { existsSync } from 'node:fs'
-import { missingPlatforms, type PlatformName, RUNTIMES_FOLDER } from '../test/support/platforms/programs.ts'
+import { existsSync, mkdirSync, readdirSync } from 'node:fs'
+import {
+  findProgram,
+  missingPlatforms,
+  type PlatformName,
+  RUNTIMES_FOLDER,
+  SERVERS_FOLDER,
+} from '../test/support/platforms/programs.ts'
 
 const DEBIAN_PACKAGES: Partial<Record<PlatformName, readonly string[]>> = {
   Firefox: ['firefox-esr'],
   WebKit: ['webkit2gtk-driver', 'xvfb'],
 }
 
-function run(command: string, ...args: string[]): void {
+/** The package of each program that the self-hosting tests need. */
+const SERVER_PACKAGES = { caddy: 'caddy', turnserver: 'coturn', curl: 'curl' }
+
+/** Returns the command's output, or undefined if it failed. Its errors are printed, and what is still missing is reported at the end. */
+function run(command: string, ...args: string[]): string | undefined {
   console.log(command, ...args)
   const env = { ...process.env, DEBIAN_FRONTEND: 'noninteractive' }
-  spawnSync(command, args, { cwd: RUNTIMES_FOLDER, env, stdio: ['ignore', 'ignore', 'inherit'] })
+  const options = { cwd: SERVERS_FOLDER, env, encoding: 'utf8', maxBuffer: Infinity } as const
+  mkdirSync(SERVERS_FOLDER, { recursive: true })
+  const { status, stdout } = spawnSync(command, args, { ...options, stdio: ['ignore', 'pipe', 'inherit'] })
+  return status === 0 ? stdout : undefined
 }
 
-const packages = (await missingPlatforms()).flatMap((name) => DEBIAN_PACKAGES[name] ?? [])
-if (packages.length > 0 && process.getuid?.() === 0 && existsSync('/usr/bin/apt-get')) {
-  run('apt-get', 'update')
-  run('apt-get', 'install', '-y', '--no-install-recommends', ...packages)
-}
+const missingServers = () =>
+  Object.entries(SERVER_PACKAGES).flatMap(([program, name]) => (findProgram(program) ? [] : [name]))
+
+// This comes first, because it empties the folder that the servers are unpacked in.
 run('npm', 'ci', '--prefix', RUNTIMES_FOLDER, '--no-audit')
+const packages = (await missingPlatforms()).flatMap((name) => DEBIAN_PACKAGES[name] ?? [])
+const servers = missingServers()
+if (packages.length + servers.length > 0 && process.getuid?.() === 0 && existsSync('/usr/bin/apt-get')) {
+  run('apt-get', 'update')
+  if (packages.length > 0) run('apt-get', 'install', '-y', '--no-install-recommends', ...packages)
+  for (const name of servers) run('apt-get', 'download', '-o', 'APT::Sandbox::User=root', name)
+  for (const file of readdirSync(SERVERS_FOLDER).filter((name) => name.endsWith('.deb'))) {
+    const libraries = run('dpkg-deb', '--field', file, 'Depends')?.trim() ?? ''
+    // A program without its libraries would make the tests fail instead of being skipped.
+    if (run('apt-get', 'satisfy', '-y', '--no-install-recommends', libraries) !== undefined)
+      run('dpkg-deb', '--extract', file, '.')
+  }
+}
+if (missingServers().length > 0)
+  console.warn(
+    `The tests of self-hosting behind a proxy will be skipped. They need: ${missingServers().join(', ')}.`,
+  )
 
 const missing = await missingPlatforms()
 for (const name of missing) {

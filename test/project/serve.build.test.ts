@@ -5,12 +5,23 @@
 
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, globSync, mkdirSync, readFileSync, statSync, symlinkSync } from 'node:fs'
+import {
+  closeSync,
+  copyFileSync,
+  existsSync,
+  globSync,
+  mkdirSync,
+  openSync,
+  readFileSync,
+  statSync,
+  symlinkSync,
+} from 'node:fs'
 import { get } from 'node:http'
 import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { promisify } from 'node:util'
 import { afterAll, expect, it, onTestFinished } from 'vitest'
+import { removeEmptyDatabases } from '../../cli/empty-databases.ts'
 import { openDocument } from '../../client/documents/index.ts'
 import { root } from '../../scripts/paths.ts'
 import { body, saved, shows } from '../documents/helpers.ts'
@@ -93,18 +104,42 @@ it('serves the site, keeps its secrets and data when it is killed, and stops cle
   await expect(fetch(edge.url)).rejects.toThrow()
 })
 
-it('removes the empty databases of past rooms when it starts', async () => {
-  await using edge = await serve()
-  const files = (suffix: string) => globSync(`state/*Room/${'?'.repeat(64)}${suffix}`, { cwd: edge.data })
-  const { clients } = await openRoom(edge.url, [{}])
-  await clients[0]?.close()
-  expect(files('.sqlite')).toHaveLength(1)
-  // workerd closes the database when it evicts the idle room, which takes at least ten seconds.
-  await expect.poll(() => files('.sqlite-wal'), { timeout: 90_000 }).toEqual([])
-  await edge.terminate()
-  await edge.up()
-  expect(files('.sqlite')).toEqual([])
-})
+it.runIf(process.platform === 'linux')(
+  'removes empty databases, but none that is open or has data',
+  async () => {
+    await using edge = await serve()
+    const isStoredAt = await store(edge.url, 'sweep')
+    await openRoom(edge.url, [{}])
+    // After this, the data is only in write-ahead logs, beside databases that look empty.
+    await edge.kill()
+    const folder = join(edge.data, 'state/waypost-SignalingRoom')
+    const files = () =>
+      globSync(`${'?'.repeat(64)}.sqlite`, { cwd: folder }).map((name) => join(folder, name))
+    const [room = ''] = files()
+    /** Opening this many rooms would take too long, so we copy the file that one has left behind. */
+    const litter = () => {
+      for (let index = 0; index < 1_200; index++)
+        copyFileSync(room, join(folder, `${`${index}`.padStart(64, '0')}.sqlite`))
+    }
+
+    litter()
+    const descriptor = openSync(room, 'r')
+    const holder = spawn('cat', { stdio: ['pipe', 'ignore', 'ignore', descriptor] })
+    closeSync(descriptor)
+    onTestFinished(() => void holder.kill('SIGKILL'))
+    await removeEmptyDatabases(join(edge.data, 'state'), holder)
+    expect(files()).toContain(room)
+    expect(files().length).toBeLessThan(500)
+    // The process can exit only if it was resumed.
+    holder.stdin?.end()
+    await once(holder, 'exit')
+
+    litter()
+    await edge.up()
+    await expect.poll(() => files().length, { timeout: 60_000 }).toBeLessThan(500)
+    await isStoredAt(edge.url)
+  },
+)
 
 it('limits clients by their real address, and believes forwarding headers only from a declared proxy', async () => {
   await using edge = await serve(['--proxy', '127.0.0.2,10.0.0.0/8'], { RATE_ADDRESS_PER_SECOND: '1' })
@@ -194,7 +229,7 @@ const CADDY_OPTIONS =
   '{\nadmin off\nlocal_certs\nskip_install_trust\nauto_https disable_redirects\ndefault_bind 127.0.0.1\n}\n'
 
 function runUntilTestEnds(program: string, ...args: string[]): void {
-  const child = spawn(program, args, {
+  const child = spawn(findProgram(program) ?? program, args, {
     cwd: app.folder,
     env: { PATH: process.env.PATH, HOME: app.folder },
     stdio: 'ignore',
@@ -254,7 +289,13 @@ it.runIf(['caddy', 'turnserver', 'curl'].every((name) => findProgram(name)))(
     await expect
       .poll(
         async () =>
-          (await promisify(execFile)('curl', [...curl, ...forged, `${origin}/edge/v1/address`])).stdout,
+          (
+            await promisify(execFile)(findProgram('curl') ?? 'curl', [
+              ...curl,
+              ...forged,
+              `${origin}/edge/v1/address`,
+            ])
+          ).stdout,
       )
       .toBe('{"address":"127.0.0.9"}')
     const doctor = await runCli(['doctor', `https://localhost:${tlsPort}/edge`], {

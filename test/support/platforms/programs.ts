@@ -16,6 +16,9 @@ export type PlatformName = BrowserName | RuntimeName
 /** The npm project that pins Bun and Deno. */
 export const RUNTIMES_FOLDER = join(import.meta.dirname, 'runtimes')
 
+/** Where `npm run install:platforms` unpacks Debian's Caddy and coturn. */
+export const SERVERS_FOLDER = join(RUNTIMES_FOLDER, 'node_modules', '.debian')
+
 const START_TIMEOUT_MS = 90_000
 const OUTPUT_LENGTH_MAX = 4_000
 
@@ -23,6 +26,7 @@ const OUTPUT_LENGTH_MAX = 4_000
 export function findProgram(...commands: string[]): string | undefined {
   const folders = [
     join(RUNTIMES_FOLDER, 'node_modules', '.bin'),
+    join(SERVERS_FOLDER, 'usr', 'bin'),
     ...(process.env.PATH ?? '').split(delimiter),
   ]
   return commands.flatMap((command) => folders.map((folder) => join(folder, command))).find(existsSync)

@@ -1,0 +1,46 @@
+// workerd creates a database file for every object that is ever opened, even a room that stores nothing, and never removes it. The budgets
+// cannot count these files, so a stranger could fill the disk with them. This file removes them while the server runs.
+//
+// A file must not be removed while workerd has it open, or the object's next write would be lost. workerd can open a file at any moment and
+// offers no lock against that. So we pause the process with SIGSTOP, ask Linux which files it has open, remove the others if they are still
+// empty, and resume it. An object whose file is missing starts empty, which is what it was.
+
+import type { ChildProcess } from 'node:child_process'
+import { globSync, readdirSync, readFileSync, readlinkSync, rmSync, statSync } from 'node:fs'
+import { basename, join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+
+/** A SQLite file of one page holds only the header, because every table needs a page of its own. */
+const EMPTY_DATABASE_BYTES = 4_096
+/** One pause removes at most this many databases, and fewer than this are not worth a pause. */
+const BATCH = 500
+const PAUSE_ATTEMPTS_MAX = 200
+
+const sizeOf = (path: string) => statSync(path, { throwIfNoEntry: false })?.size ?? 0
+/** An object's data may be only in its write-ahead log, for example after a crash. */
+const isEmpty = (path: string) => sizeOf(path) <= EMPTY_DATABASE_BYTES && sizeOf(`${path}-wal`) === 0
+
+/** Removes the empty databases under `state` that the running `workerd` does not have open. It works only on Linux. */
+export async function removeEmptyDatabases(state: string, workerd: ChildProcess): Promise<void> {
+  const names = globSync(`*/${'?'.repeat(64)}.sqlite`, { cwd: state })
+  let empty = names.map((name) => join(state, name)).filter(isEmpty)
+  for (; empty.length >= BATCH && workerd.kill('SIGSTOP'); await sleep(100))
+    try {
+      // The signal takes effect a little later, and not before a write to disk has finished.
+      for (let attempt = 0; !isPaused(workerd); attempt++, await sleep(1))
+        if (attempt === PAUSE_ATTEMPTS_MAX) throw new Error('workerd did not pause')
+      const open = new Set(inProc(workerd, 'fd').map((link) => basename(readlinkSync(link))))
+      empty = empty.filter((path) => !open.has(basename(path)))
+      for (const path of empty.splice(0, BATCH).filter(isEmpty))
+        for (const suffix of ['-shm', '-wal', '']) rmSync(path + suffix, { force: true })
+    } finally {
+      workerd.kill('SIGCONT')
+    }
+}
+
+/** Throws if the folder is unreadable, which must not be mistaken for a process without open files. */
+const inProc = ({ pid }: ChildProcess, folder: string) =>
+  readdirSync(`/proc/${pid}/${folder}`).map((name) => `/proc/${pid}/${folder}/${name}`)
+
+const isPaused = (child: ChildProcess) =>
+  inProc(child, 'task').every((thread) => readFileSync(`${thread}/stat`, 'utf8').includes(') T '))
