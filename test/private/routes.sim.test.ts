@@ -40,7 +40,7 @@ it('makes traffic correlation no better than guessing, although the same attack 
   expect(correlationAttack(setup, 50, true).atRecipient.hits).toBe(20)
 })
 
-// If this test fails, the limitation may have been fixed. In that case, update the guide and SECURITY.md.
+// If this test fails, the limitation may have been fixed. In that case, update the guide and docs/threat-model.md.
 it.each(['receipts', 'mail'] as const)(
   "lets a peer that knows a user's address infer from %s that the user is sending (a known limitation)",
   (signal) => {

@@ -1,7 +1,7 @@
 // Checks the documentation against the repository: links, file names, settings, examples and versions.
 
 import { existsSync, globSync, readFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { basename, dirname, join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { HINTS } from '../../protocol/core/base/errors.ts'
 import { IDENTITY_HINTS } from '../../protocol/core/base/identity-errors.ts'
@@ -10,6 +10,7 @@ import { root } from '../../scripts/paths.ts'
 import { SETTINGS } from '../../scripts/wrangler-vars.ts'
 import { withCore } from '../../workers/core/index.ts'
 import * as features from '../../workers/features.ts'
+import { readModel } from '../proofs/models.ts'
 import { trackedFiles } from './repository-files.ts'
 
 const read = (path: string) => readFileSync(join(root, path), 'utf8')
@@ -98,5 +99,52 @@ describe('documents', () => {
 
   it('has a full-sentence hint for every error code', () => {
     for (const hint of Object.values({ ...HINTS, ...IDENTITY_HINTS })) expect(hint).toMatch(/^[A-Z].+[.?]$/)
+  })
+})
+
+describe('the security pages', () => {
+  const PAGES = ['SECURITY.md', 'docs/threat-model.md']
+  /** The local links that lead from or to these pages, with their targets relative to the repository. */
+  const links = documents
+    .flatMap((from) =>
+      [...read(from).matchAll(/\[([^[\]]*)\]\((?![a-z]+:)([^)#\s]*)(?:#([^)\s]+))?\)/g)].map(
+        ([, text = '', path, anchor]) => ({
+          from,
+          text,
+          to: path ? join(dirname(from), path) : from,
+          anchor,
+        }),
+      ),
+    )
+    .filter(({ from, to }) => PAGES.includes(from) || PAGES.includes(to))
+
+  it('link, and are linked, only to headings that exist', () => {
+    const anchorsOf = (path: string) =>
+      [...read(path).matchAll(/^#+ (.+)$/gm)].map(([, heading = '']) =>
+        heading
+          .toLowerCase()
+          .replaceAll(/[^\w -]/g, '')
+          .replaceAll(' ', '-'),
+      )
+    expect(links.filter(({ to, anchor }) => anchor && !anchorsOf(to).includes(anchor))).toEqual([])
+  })
+
+  // test/proofs/results.test.ts checks that each of these has the expected verdict.
+  it('cite only queries and variants that exist, in the form `model: name`', () => {
+    const unknown = links.filter(({ text, to }) => {
+      const [, model, kind] = /^(.+)\.(pv|variants)$/.exec(basename(to)) ?? []
+      if (model === undefined) return false
+      const [original, ...variants] = readModel(model).cases
+      const names = kind === 'pv' ? Object.keys(original?.expected ?? {}) : variants.map(({ name }) => name)
+      return !names.some((name) => text === `\`${model}: ${name}\``)
+    })
+    expect(unknown).toEqual([])
+  })
+
+  it('give a query or a test as evidence for each guarantee in the threat model', () => {
+    const tables = read('docs/threat-model.md').matchAll(/^\| guarantee \| evidence \|\n.*\n((?:\|.*\n)+)/gm)
+    const rows = [...tables].flatMap(([, body = '']) => body.trim().split('\n'))
+    expect(rows).not.toEqual([])
+    expect(rows.filter((row) => !/\.(pv|test\.ts)\)\. \|$/.test(row))).toEqual([])
   })
 })

@@ -1,7 +1,7 @@
 // Tests every route and socket with every kind of caller, against a table of expected access.
 //
 // The routes come from their definitions, so a new route fails here until it has a line in POLICY. The expectations are written by hand,
-// from docs/guides/access.md and SECURITY.md. They must never be derived from `Route.access`.
+// from docs/guides/access.md and docs/threat-model.md. They must never be derived from `Route.access`.
 
 import { describe, expect, it } from 'vitest'
 import { type Access, createToken } from '../../client/token.ts'
