@@ -66,6 +66,9 @@ export const FOLDERS = {
   cursor: 'cursor/',
 } as const
 
+/** This prefix, followed by a peer id, marks an identity whose catalogue shows that it has replaced another. */
+export const SUCCESSOR = 'successor/'
+
 export class DeviceLog {
   /** The checkpoint if there is one, then the entries after it. */
   rows: LogRow[] = []

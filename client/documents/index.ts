@@ -19,7 +19,7 @@ import {
 } from '../core/index.ts'
 import type { DocumentMover } from '../users/index.ts'
 import type { DocumentEvents, DocumentOptions, ListedDocument, ListListener, SharedDocument } from './api.ts'
-import { FOLDERS } from './device-log.ts'
+import { FOLDERS, SUCCESSOR } from './device-log.ts'
 import { parseUrl, privateAccess, seedOfPassword, sharedAccess, urlAccess } from './document-access.ts'
 import { apiOf, type DocumentApi, reportTo } from './document-handle.ts'
 import { OpenDocuments } from './open-documents.ts'
@@ -120,12 +120,13 @@ async function findAccess(host: FeatureHost, nameOrUrl: string, { url, password 
   let seed = password === undefined ? undefined : await seedOfPassword(host, nameOrUrl, password)
   if (url !== undefined && url.seed === undefined)
     seed = await host.storage.get(FOLDERS.seed + toBase64url(url.id))
-  const access = await (seed
-    ? sharedAccess(host, seed)
-    : url
-      ? urlAccess(host, url)
-      : privateAccess(host, `name ${nameOrUrl}`))
-  if (seed || url || !host.client.hasPredecessor()) return { access, seed }
+  if (seed) return { access: await sharedAccess(host, seed), seed }
+  if (url) return { access: await urlAccess(host, url), seed }
+  const [access, isSuccessor] = await Promise.all([
+    privateAccess(host, `name ${nameOrUrl}`),
+    host.client.hasPredecessor() || host.storage.get(SUCCESSOR + host.self.id),
+  ])
+  if (!isSuccessor) return { access, seed }
   const { inheritedAccess } = await import('./replacement.ts').catch(loadFailed)
   return { access: await inheritedAccess(OpenDocuments.of(host), nameOrUrl, access), seed }
 }

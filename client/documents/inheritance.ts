@@ -3,6 +3,7 @@
 
 import * as Y from 'yjs'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
+import { SUCCESSOR } from './device-log.ts'
 import { memberOf } from './document-access.ts'
 import type { CatalogueNote, OpenDocuments } from './open-documents.ts'
 import type { Replica } from './replica.ts'
@@ -10,6 +11,9 @@ import type { Replica } from './replica.ts'
 /** Call this only while the catalogue is synced, so that it cannot overwrite what other devices have recorded. */
 export async function inherit(documents: OpenDocuments, { doc, device }: Replica): Promise<void> {
   const { host } = documents
+  // Without a user directory, this is how a new device learns that it must look names up in the catalogue.
+  if (doc.getMap('flags').has('isInherited') && !(await host.storage.get(SUCCESSOR + host.self.id)))
+    await host.storage.commit(new Map([[SUCCESSOR + host.self.id, Uint8Array.of(1)]]))
   const doneKey = `inherited/${host.self.id}`
   if (host.client.former.length === 0 || (await host.storage.get(doneKey))) return
   const [items, origins] = [doc.getMap<Partial<CatalogueNote>>('documents'), doc.getMap('origins')]

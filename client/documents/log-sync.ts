@@ -324,7 +324,8 @@ export class LogSync {
       const denial = DENIALS[payload[0] ?? 0]
       const isLast = this.#denials.push(denial) > length + 1 || length === 0
       // If our own key has been replaced, the user is still a member, so the document must stay in the user's list.
-      const isRemoved = denial !== 'replaced' && this.#denials.some((each) => each !== 'unknown')
+      if (isLast && denial === 'replaced') return this.#pause('refused', replacedRefusal())
+      const isRemoved = this.#denials.some((each) => each !== 'unknown')
       if (isLast) throw new SyncFailure(isRemoved ? 'removed' : 'refused')
     } else {
       // Another tab may have used the invitation already, so we alternate between the invitation's key and this client's own key.
@@ -450,6 +451,13 @@ function problemOf(error: unknown): DocumentProblem | undefined {
   if (error instanceof SyncFailure) return error.problem
   if (!(error instanceof WireError)) return 'internal'
   return error.problem === 'unknown-type' ? 'version-mismatch' : 'unverified'
+}
+
+function replacedRefusal(): Refusal {
+  const error = new WaypostError('identity-replaced', 'this membership has moved to another identity', {
+    hint: 'Call `replaceIdentity` with the new secret on this device. If the user has not replaced the identity, ask an admin for help.',
+  })
+  return { error, isPermanent: false }
 }
 
 function refusalOf(result: RequestResult): WaypostError {

@@ -8,8 +8,14 @@
 import { concat, equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
-import { EpochKeys, type MemberKeys, memberRecord, openEpochs } from '../../protocol/documents/crypto/keys.ts'
+import { SIZES } from '../../protocol/core/crypto/suite.ts'
+import {
+  type DocumentSuite,
+  EpochKeys,
+  type MemberKeys,
+  memberRecord,
+  openEpochs,
+} from '../../protocol/documents/crypto/keys.ts'
 import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
 import {
   type DocumentRole,
@@ -57,7 +63,7 @@ export class Membership {
   /** The keys of each epoch, indexed by epoch number. */
   epochs: EpochKeys[] = []
   onChange = () => {}
-  readonly #suite: Suite
+  readonly #suite: DocumentSuite
   readonly #device: DeviceLog
   /** The slot and epoch for which `epochs` was last decrypted. */
   #opened = ''
@@ -66,7 +72,11 @@ export class Membership {
   /** The hash of the last edit that this tab signed. */
   #lastEdit = ZERO_HASH
 
-  constructor(suite: Suite, { id, self, invitation, former = [] }: DocumentAccess, device: DeviceLog) {
+  constructor(
+    suite: DocumentSuite,
+    { id, self, invitation, former = [] }: DocumentAccess,
+    device: DeviceLog,
+  ) {
     this.signatures = new EntrySignatures(suite, id, this.roster)
     this.self = self
     this.former = former
@@ -95,6 +105,15 @@ export class Membership {
   /** The keys of the current epoch. */
   get keys(): EpochKeys | undefined {
     return this.epochs[this.roster.epoch]
+  }
+
+  /** Unused invitations count, so that live edits are already signed when their holder arrives. */
+  get hasReaders(): boolean {
+    return this.roster.active.some(({ role }) => role === 'read')
+  }
+
+  get #lastHash(): Uint8Array {
+    return this.roster.hashAt(this.roster.version)
   }
 
   /**
@@ -170,7 +189,7 @@ export class Membership {
       schema,
       version: roster.version,
       signer: roster.find(signer.id)?.number ?? 0,
-      previous: isEdit ? this.#lastEdit : roster.hashAt(roster.version),
+      previous: isEdit ? this.#lastEdit : this.#lastHash,
       body,
     })
     if (isEdit) this.#lastEdit = entry.hash
@@ -186,7 +205,7 @@ export class Membership {
     this.#checkCapacity()
     const record = await memberRecord(this.#suite, guest)
     const to = new Writer().u8(ROLES.indexOf(role)).bytes(encodeMemberRecord(record))
-    to.u32(Math.floor(nowMs / 1_000)).bytes(await keys.envelopeFor({ ...record, role }))
+    to.u32(Math.floor(nowMs / 1_000)).bytes(await keys.envelopeFor({ ...record, role }, this.#lastHash))
     return this.sign('invite', to.done())
   }
 
@@ -197,6 +216,7 @@ export class Membership {
   async addMember(
     identity: PublishedIdentity,
     role: DocumentRole,
+    nowMs: number,
     previousIds: readonly Uint8Array[] = [],
   ): Promise<LogEntry | undefined> {
     const keys = this.#adminKeys()
@@ -205,12 +225,16 @@ export class Membership {
     const before =
       own.find((slot) => slot.role !== role) ??
       previous.find((slot) => ROLES.indexOf(slot.role) > ROLES.indexOf(role))
-    if (before === undefined && own.length > 0) return undefined
+    // A demotion is complete only after the rotation, because until then the member still has the write key.
+    if (before === undefined && own.length > 0)
+      return [...own, ...previous].some(({ isDemoted }) => isDemoted)
+        ? this.remove(undefined, nowMs)
+        : undefined
     if (before === this.slot) throw new WaypostError('not-allowed', 'an admin cannot change their own role')
     if (before === undefined) this.#checkCapacity()
     // A new member has no access key. The hash is random, because the roster refuses one that another member already has.
     const record = before ?? { ...identity, accessHash: this.#suite.random(SIZES.hash) }
-    const envelope = await keys.envelopeFor({ ...record, role })
+    const envelope = await keys.envelopeFor({ ...record, role }, this.#lastHash)
     return this.sign(
       'add',
       concat([Uint8Array.of(ROLES.indexOf(role)), encodeMemberRecord(record), envelope]),
@@ -221,12 +245,7 @@ export class Membership {
     const { invitation, roster, slot } = this
     const offered = invitation && roster.find(invitation.id)
     if (!invitation || !offered || (slot && ROLES.indexOf(slot.role) >= ROLES.indexOf(offered.role))) return
-    const keys = (await openEpochs(this.#suite, roster, offered, invitation))[roster.epoch]
-    if (keys === undefined) return undefined
-    const record = await memberRecord(this.#suite, this.self)
-    const envelope = await keys.envelopeFor({ ...record, role: offered.role })
-    const proof = await this.signatures.signJoin(this.self.key, record)
-    return this.sign('join', concat([encodeMemberRecord(record), envelope, proof]), { signer: invitation })
+    return this.#takePlace('join', offered, invitation)
   }
 
   /** Moves the membership of a former identity to this one. If both are members, the one with the lower role leaves first. */
@@ -239,12 +258,19 @@ export class Membership {
       return this.sign('leave', NO_BYTES, {
         signer: ROLES.indexOf(slot.role) < ROLES.indexOf(old.role) ? self : signer,
       })
-    const record = await memberRecord(this.#suite, self)
-    const keys = (await openEpochs(this.#suite, roster, old, signer))[roster.epoch]
+    return this.#takePlace('replace', old, signer)
+  }
+
+  /** Gives this client the role and the keys of an invitation or a former identity, whose slot ends. */
+  async #takePlace(kind: 'join' | 'replace', slot: RosterSlot, signer: MemberKeys) {
+    const { roster, self, signatures } = this
+    const keys = (await openEpochs(this.#suite, roster, slot, signer))[roster.epoch]
     if (keys === undefined) return undefined
-    const envelope = await keys.envelopeFor({ ...record, role: old.role })
-    const proof = await this.signatures.signJoin(self.key, record, 'replace')
-    return this.sign('replace', concat([encodeMemberRecord(record), envelope, proof]), { signer })
+    const record = await memberRecord(this.#suite, self)
+    const envelope = await keys.envelopeFor({ ...record, role: slot.role }, this.#lastHash)
+    return this.sign(kind, await signatures.joinBody(self.key, kind, slot.number, record, envelope), {
+      signer,
+    })
   }
 
   async leave(): Promise<LogEntry | undefined> {
@@ -281,12 +307,12 @@ export class Membership {
       .flatMap(({ sources, update }) => (update.length > 0 ? sources : []))
       .filter((source) => !members.includes(source.signer) && !roster.isVoid(source))
       .slice(0, RETAINED_ENTRIES_MAX)
-    const keys = await EpochKeys.from(this.#suite, this.#suite.random(2 * SIZES.aeadKey))
+    const keys = await EpochKeys.from(this.#suite, this.#suite.random(2 * SIZES.aeadKey), true)
     const to = new Writer().u16(ended.length)
     for (const { number } of ended) to.u16(number)
     to.u16(retained.length).bytes(concat(retained.map(({ hash }) => hash)))
     to.bytes(await keys.seal('previous key', old.readKey))
-    to.bytes(concat(await Promise.all(staying.map((slot) => keys.envelopeFor(slot)))))
+    to.bytes(concat(await Promise.all(staying.map((slot) => keys.envelopeFor(slot, this.#lastHash)))))
     return this.sign('remove', to.done())
   }
 

@@ -11,6 +11,7 @@ import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
+import type { DocumentSuite } from '../../protocol/documents/crypto/keys.ts'
 import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import { type DocumentFrame, documentFrame } from '../../protocol/documents/frames.ts'
 import { LIVE_BYTES_MAX, LIVE_PERIOD_MS } from '../../protocol/documents/limits.ts'
@@ -27,6 +28,7 @@ import { applyUpdates, Coverage, mergeInHalves } from './updates.ts'
 const DOCUMENT_SWEEP_MS = 15_000
 
 export interface ReplicaPorts extends SyncPorts {
+  readonly suite: DocumentSuite
   readonly storage: Storage
   random(): number
   freeStorage(): Promise<boolean>
@@ -234,11 +236,11 @@ export class Replica {
   #sendLive(kind: 'edit' | 'awareness', contents: Uint8Array[]): void {
     if (this.others === 0) return
     this.#enqueue('out', async () => {
-      const { keys } = this.membership
+      const { keys, hasReaders } = this.membership
       const content = mergeInHalves(contents)
       if (keys === undefined || content.length > LIVE_BYTES_MAX || (kind === 'edit' && !this.log.mayAppend))
         return
-      const sealed = await (kind === 'edit' ? keys.sealLive(content) : keys.seal(kind, content))
+      const sealed = await (kind === 'edit' ? keys.sealLive(content, hasReaders) : keys.seal(kind, content))
       this.log.send(documentFrame(kind, 0, sealed))
     })
   }
@@ -250,8 +252,8 @@ export class Replica {
       return this.presence.remove((sender) => sender === number)
     }
     const open = () => {
-      const { keys, isWriter } = this.membership
-      return kind === 'edit' ? keys?.openLive(payload, isWriter) : keys?.open('awareness', payload)
+      const { keys } = this.membership
+      return kind === 'edit' ? keys?.openLive(payload) : keys?.open('awareness', payload)
     }
     // If decryption fails, retry once the log is idle: the sender may be using a new key that we have not yet read from the log.
     const content = (await open()) ?? (await this.log.idle.then(open))

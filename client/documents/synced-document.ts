@@ -220,7 +220,7 @@ export class SyncedDocument {
     const add = async (identity: PublishedIdentity, previousIds: readonly string[]) => {
       await this.#change(
         'add',
-        () => membership.addMember(identity, role, previousIds.map(parsePeerId)),
+        () => membership.addMember(identity, role, wallClockMs(), previousIds.map(parsePeerId)),
         limits,
       )
       return membership.roster.find(identity.id) !== undefined // A member that has moved to another key needs no share.

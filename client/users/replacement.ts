@@ -1,9 +1,18 @@
 // Replaces a user's identity. The documents move first and the directory changes last, so the old identity keeps working until the last
 // step, and an interrupted replacement can simply be repeated. See docs/decisions/0047-identity-secrets.md.
+//
+// An open edge has no directory, so there a replacement only moves the documents and changes this device's key.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { orAborted } from '../../protocol/core/base/promises.ts'
-import { checkOptions, hostOf, type IdentitySecret, type PeerId, type Waypost } from '../core/index.ts'
+import {
+  checkOptions,
+  type EdgeAccess,
+  hostOf,
+  type IdentitySecret,
+  type PeerId,
+  type Waypost,
+} from '../core/index.ts'
 import { type DocumentMover, request, usersOf } from './index.ts'
 
 export interface ReplaceOptions {
@@ -16,6 +25,8 @@ export interface ReplaceOptions {
 /**
  * Replaces the user's identity with one from a new secret, and makes the old keys worthless. The client then closes with
  * `identity-replaced`, and the next `connect()` has the new identity. If the call fails, repeat it.
+ *
+ * On an open edge, the old keys lose only the documents, and you must repeat the call with the same secret on the user's other devices.
  *
  * @returns the new id, and the URLs of the documents that could not be moved.
  * @example
@@ -34,26 +45,17 @@ export async function replaceIdentity(
     )
   const { client, edge, signal, onClose } = hostOf(waypost, 'users')
   signal.throwIfAborted()
-  if (client.replaceIdentity === undefined || (await usersOf(waypost).enrolment()) === undefined)
-    throw new WaypostError(
-      'not-allowed',
-      'only a user who has connected to a closed edge can replace an identity',
-    )
-  // The documents move before the edge sees the replacement, so a refusal then would leave them with a key that it does not accept.
-  if (!(await request<{ mayReplace: boolean }>(edge, 'v1/devices', { withNewToken: true })).mayReplace)
-    throw new WaypostError(
-      'not-allowed',
-      'replacing an identity needs a token with `mayReplaceIdentity: true`',
-    )
+  if (client.replaceIdentity === undefined)
+    throw new WaypostError('not-allowed', 'only a persistent identity can be replaced')
+  const isUser = (await usersOf(waypost).enrolment()) !== undefined
+  await (isUser ? checkToken(edge) : checkOpen(edge))
   const replacing = client.replaceIdentity(
     () => orAborted(Promise.resolve(secret()), signal),
     async (next) => {
       const moved = documents ? await documents(waypost, next) : undefined
       // The note tells the user's new devices to wait for the list of the moved documents.
-      const successor = await client.connectAs(next, {
-        identity: true,
-        ...(moved && { note: Uint8Array.of(1) }),
-      })
+      const note = moved && { note: Uint8Array.of(1) }
+      const successor = await client.connectAs(next, isUser ? { identity: true, ...note } : undefined)
       await Promise.resolve(moved?.finish(successor)).finally(() => successor.close())
       return { id: next.identity.id, lost: moved?.lost ?? [] }
     },
@@ -63,4 +65,17 @@ export async function replaceIdentity(
   const result = await replacing
   void client.close(new WaypostError('identity-replaced', 'this identity has been replaced'))
   return result
+}
+
+/** The documents move before the edge sees the replacement, so a refusal then would leave them with a key that it does not accept. */
+async function checkToken(edge: EdgeAccess): Promise<void> {
+  if ((await request<{ mayReplace: boolean }>(edge, 'v1/devices', { withNewToken: true })).mayReplace) return
+  throw new WaypostError('not-allowed', 'replacing an identity needs a token with `mayReplaceIdentity: true`')
+}
+
+async function checkOpen(edge: EdgeAccess): Promise<void> {
+  const info = await edge.info()
+  if (info === undefined) throw new WaypostError('edge-unreachable', `${edge.url.origin} did not answer`)
+  if (info.isClosed)
+    throw new WaypostError('not-allowed', 'on a closed edge, only a logged-in user can replace an identity')
 }

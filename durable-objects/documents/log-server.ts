@@ -90,8 +90,8 @@ export interface LogServerOptions {
   welcome?(client: LogClient): void
 }
 
-/** Encryption overhead allowed for in a live frame: the nonce, the tag and the MAC. */
-const SEAL_BYTES = 64
+/** Encryption overhead allowed for in a live frame: the nonce, the tag, the MAC and the signature. */
+const SEAL_BYTES = 128
 /**
  * Maximum number of uploaded parts held in memory, which is enough for two blobs of the maximum size. Above this limit, the upload that has
  * been idle longest is dropped.

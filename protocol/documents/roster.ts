@@ -32,7 +32,7 @@ const INVITATIONS_MAX = 10_000
  */
 export const REPLACEMENTS_MAX = 8
 
-/** Size of a key envelope, which holds an epoch's read key and write key encrypted for one member. */
+/** Size of a key envelope, which holds an epoch's two keys encrypted for one member. */
 export const KEY_ENVELOPE_BYTES = SIZES.kemCiphertext + 2 * SIZES.aeadKey + SIZES.tag
 const PREVIOUS_KEY_BYTES = SIZES.nonce + SIZES.aeadKey + SIZES.tag
 
@@ -57,9 +57,9 @@ export interface RosterSlot extends MemberRecord {
   readonly replaces?: { readonly slot: number; readonly count: number }
   /**
    * The latest keys encrypted for this slot. The creator has none at first, because it derives the initial
-   * keys.
+   * keys. `previous` is the hash of the roster entry before the one that holds the envelope.
    */
-  envelope?: { readonly epoch: number; readonly bytes: Uint8Array }
+  envelope?: { readonly epoch: number; readonly previous: Uint8Array; readonly bytes: Uint8Array }
 }
 
 interface Epoch {
@@ -200,7 +200,8 @@ export class DocumentRoster {
       this.slots.push({ ...added, number: this.slots.length, since, until: Number.POSITIVE_INFINITY })
     if (rotation === undefined) return
     this.epochs.push({ since, previousKey: rotation.previousKey })
-    for (const [slot, bytes] of rotation.envelopes) slot.envelope = { epoch: this.epoch, bytes }
+    for (const [slot, bytes] of rotation.envelopes)
+      slot.envelope = { epoch: this.epoch, previous: entry.previous, bytes }
     for (const hash of rotation.retained) this.#retained.add(toBase64url(hash))
   }
 
@@ -294,6 +295,6 @@ export class DocumentRoster {
   }
 
   #envelope(from: Reader) {
-    return { epoch: this.epoch, bytes: from.bytes(KEY_ENVELOPE_BYTES) }
+    return { epoch: this.epoch, previous: this.hashAt(this.version), bytes: from.bytes(KEY_ENVELOPE_BYTES) }
   }
 }

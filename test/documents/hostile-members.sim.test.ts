@@ -6,12 +6,11 @@ import * as Y from 'yjs'
 import type { SyncPeer } from '../../client/documents/peer-sync.ts'
 import type { Replica } from '../../client/documents/replica.ts'
 import type { LogClient } from '../../durable-objects/documents/log-server.ts'
-import { concat } from '../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { DAY_MS, MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { memberKeys, memberRecord } from '../../protocol/documents/crypto/keys.ts'
-import { encodeLogEntry, encodeMemberRecord, type LogEntry } from '../../protocol/documents/entry.ts'
+import { encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
 import { documentFrame, parseDocumentFrame } from '../../protocol/documents/frames.ts'
 import { KEY_ENVELOPE_BYTES } from '../../protocol/documents/roster.ts'
 import type { SimulatedDevice } from './simulation/device.ts'
@@ -144,7 +143,9 @@ function freeloader(eve: SimulatedDevice) {
   return async (bytes: number) => {
     const before = Y.encodeStateVector(doc)
     doc.getArray('junk').push([new Uint8Array(bytes)])
-    log.send(documentFrame('edit', 0, await membership.keys?.sealLive(Y.encodeStateAsUpdate(doc, before))))
+    log.send(
+      documentFrame('edit', 0, await membership.keys?.sealLive(Y.encodeStateAsUpdate(doc, before), false)),
+    )
   }
 }
 
@@ -191,8 +192,9 @@ it('a member cannot fake the success of its removal with a `leave` that the edge
   const { suite, random } = document
   const spare = await memberKeys(suite, random.bytes(32))
   const record = await memberRecord(suite, spare)
-  const proof = await membership.signatures.signJoin(spare.key, record, 'replace')
-  const body = concat([encodeMemberRecord(record), new Uint8Array(KEY_ENVELOPE_BYTES), proof])
+  const envelope = new Uint8Array(KEY_ENVELOPE_BYTES)
+  const slot = membership.slot?.number ?? 0
+  const body = await membership.signatures.joinBody(spare.key, 'replace', slot, record, envelope)
   const [leave, replace] = [await membership.sign('leave', NO_BYTES), await membership.sign('replace', body)]
   // The edge's announcement of the replacement is slow to reach the admin.
   const socket = [...edge.server.clients].find(({ record }) => record.slot === 0) as LogClient

@@ -5,12 +5,13 @@ import type { Replica } from '../../client/documents/replica.ts'
 import { concat } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import {
+  type EpochKeys,
   type MemberKeys,
   memberKeys,
   memberRecord,
   openEpochs,
 } from '../../protocol/documents/crypto/keys.ts'
-import { type DocumentRole, encodeMemberRecord, type LogEntry } from '../../protocol/documents/entry.ts'
+import type { DocumentRole, LogEntry } from '../../protocol/documents/entry.ts'
 import { KEY_ENVELOPE_BYTES, REPLACEMENTS_MAX, type RosterSlot } from '../../protocol/documents/roster.ts'
 import { SimulatedDevice } from './simulation/device.ts'
 import { SimulatedDocument } from './simulation/document.ts'
@@ -69,9 +70,9 @@ it('a reader who replaces its key learns no write key, and can remove nobody', a
   await ada.openTab()
   await document.pass(10_000)
   expect([roster.epoch, roster.needsNewKeys]).toEqual([1, false])
-  const live = (await membership.keys?.sealLive(Uint8Array.of(1))) ?? NO_BYTES
-  expect(await replicaOf(ada).membership.keys?.openLive(live, false)).toBeDefined()
-  expect(await replicaOf(ada).membership.keys?.openLive(live, true)).toBeUndefined()
+  const [readers, admins] = [membership.keys as EpochKeys, replicaOf(ada).membership.keys as EpochKeys]
+  expect(await readers.openLive(await admins.sealLive(Uint8Array.of(1), true))).toBeDefined()
+  expect(await admins.openLive(await readers.sealLive(Uint8Array.of(1), true))).toBeUndefined()
 })
 
 it('a replacement needs the consent of the new key, and cannot take the place of another member', async () => {
@@ -79,8 +80,9 @@ it('a replacement needs the consent of the new key, and cannot take the place of
   const { membership } = replicaOf(bob)
   const verify = async (target: MemberKeys, prover: MemberKeys, kind: 'join' | 'replace') => {
     const record = await memberRecord(document.suite, target)
-    const proof = await membership.signatures.signJoin(prover.key, record, kind)
-    const body = concat([encodeMemberRecord(record), new Uint8Array(KEY_ENVELOPE_BYTES), proof])
+    const envelope = new Uint8Array(KEY_ENVELOPE_BYTES)
+    const slot = membership.slot?.number ?? 0
+    const body = await membership.signatures.joinBody(prover.key, kind, slot, record, envelope)
     return membership.signatures.verifyChange((await membership.sign('replace', body)) as LogEntry)
   }
   const other = await newKeys(document)

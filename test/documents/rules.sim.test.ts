@@ -6,7 +6,7 @@ import type { Replica } from '../../client/documents/replica.ts'
 import { concat } from '../../protocol/core/base/bytes.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import { memberKeys, memberRecord } from '../../protocol/documents/crypto/keys.ts'
-import { encodeLogEntry, encodeMemberRecord, type LogEntry } from '../../protocol/documents/entry.ts'
+import { encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
 import { documentFrame } from '../../protocol/documents/frames.ts'
 import { REMOVAL_PAUSE_MS, VOTE_TIMEOUT_MS } from '../../protocol/documents/limits.ts'
 import { KEY_ENVELOPE_BYTES } from '../../protocol/documents/roster.ts'
@@ -76,8 +76,9 @@ it("the roster refuses a join with another peer's key, a copied access hash, and
   const [victim, own] = [await memberKeys(suite, random.bytes(32)), await memberKeys(suite, random.bytes(32))]
   const join = async (named: typeof own, accessKey = own.accessKey) => {
     const record = await memberRecord(suite, { ...named, accessKey })
-    const proof = await membership.signatures.signJoin(own.key, record)
-    const body = concat([encodeMemberRecord(record), new Uint8Array(KEY_ENVELOPE_BYTES), proof])
+    const envelope = new Uint8Array(KEY_ENVELOPE_BYTES)
+    const slot = membership.roster.find(invitation.id)?.number ?? 0
+    const body = await membership.signatures.joinBody(own.key, 'join', slot, record, envelope)
     return membership.sign('join', body, { signer: invitation })
   }
   const removal = await replicaOf(owner).membership.remove(invitation.id, 0)
@@ -218,7 +219,7 @@ it('an update with an empty struct is ignored', async () => {
   const { membership, log } = replicaOf(await document.admit('bob', 'write'))
   const append = async (update: Uint8Array) => {
     const entry = await membership.sign('edit', (await membership.keys?.seal('edit', update)) as Uint8Array)
-    log.send(documentFrame('edit', 0, await membership.keys?.sealLive(update)))
+    log.send(documentFrame('edit', 0, await membership.keys?.sealLive(update, false)))
     log.send(documentFrame('append', 0, encodeLogEntry(entry)))
     await document.pass(2_000)
   }

@@ -1,16 +1,28 @@
 // Derives the keys of members and epochs, and encrypts edits, checkpoints and live frames.
+//
+// Each epoch has a read key, which all members get, and a write key, which only writers and admins get. Stored entries are signed by their
+// author (signatures.ts), but an ML-DSA signature is too large and too slow for every keystroke. A live edit therefore proves only that it
+// was made with the write key. Writers check that with a MAC. Readers must be able to check it without being able to forge it, so they get
+// the public half of an Ed25519 key that is derived from the write key. That check is the only part of documents that is not post-quantum.
 
 import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
+import { lazy } from '../../core/base/promises.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
+import type { Ed25519 } from '../../core/crypto/ed25519.ts'
+import * as hpke from '../../core/crypto/hpke.ts'
 import { passphraseKey } from '../../core/crypto/passphrase-key.ts'
 import type { Subtle } from '../../core/crypto/subtle-crypto.ts'
 import { type AeadKey, type KemKeyPair, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
 import { identityFromSeed } from '../../core/identity/keys.ts'
-import type { MemberRecord } from '../entry.ts'
+import { type MemberRecord, ROLES } from '../entry.ts'
 import { type DocumentRoster, KEY_ENVELOPE_BYTES, type RosterSlot } from '../roster.ts'
 
 const KEY_BYTES = SIZES.aeadKey
-const ZERO_NONCE = new Uint8Array(SIZES.nonce)
+
+export interface DocumentSuite extends Suite {
+  /** Called only in documents that have readers, because some platforms have to download the algorithm. */
+  ed25519(): Promise<Ed25519>
+}
 
 /** Used as associated data, so that one kind of ciphertext cannot be passed off as another. */
 type Use = 'edit' | 'checkpoint' | 'live' | 'awareness' | 'peer' | 'previous key'
@@ -57,27 +69,42 @@ export async function memberRecord(suite: Suite, member: MemberKeys): Promise<Me
   }
 }
 
+type Recipient = Pick<RosterSlot, 'id' | 'sealingKey' | 'role'>
+
+/** `previous` is the hash of the roster entry before the one that holds the envelope, so it identifies the document and the epoch. */
+const envelopeContext = ({ id, role }: Recipient, previous: Uint8Array) => ({
+  info: concat([utf8('waypost/1 document keys'), previous, id, Uint8Array.of(ROLES.indexOf(role))]),
+})
+
 export class EpochKeys {
-  readonly #suite: Suite
-  /** The read key followed by the write key. For readers, the write key is all zeros. */
-  readonly #secret: Uint8Array
+  readonly #suite: DocumentSuite
+  readonly readKey: Uint8Array
+  /** The write key or, for a reader, the public key that verifies live edits. It is empty for earlier epochs. */
+  readonly #roleKey: Uint8Array
+  /** This is the role for which the keys were issued. The roster's role changes first, and may be another one for a moment. */
+  readonly #isWriter: boolean
   readonly #cipher: AeadKey
-  readonly #mac: AeadKey
+  readonly #mac = lazy(async () =>
+    this.#suite.aead.key(await deriveDocumentKey(this.#suite, this.#roleKey, 'live mac')),
+  )
+  readonly #signer = lazy(async () => {
+    const seed = await deriveDocumentKey(this.#suite, this.#roleKey, 'live signing')
+    // WebKitGTK refuses a seed that begins with a zero byte (2026-12, https://webkit.org/b/307095).
+    return (await this.#suite.ed25519()).signingKey(seed.fill(1, 0, 1))
+  })
 
-  static async from(suite: Suite, secret: Uint8Array): Promise<EpochKeys> {
+  /** `secret` is the read key, followed by the write key if `isWriter` is set, and by the public key for live edits if it is not. */
+  static async from(suite: DocumentSuite, secret: Uint8Array, isWriter: boolean): Promise<EpochKeys> {
     const cipher = await suite.aead.key(await deriveDocumentKey(suite, secret.slice(0, KEY_BYTES), 'content'))
-    return new EpochKeys(suite, secret, cipher, await suite.aead.key(secret.slice(KEY_BYTES)))
+    return new EpochKeys(suite, secret, isWriter, cipher)
   }
 
-  private constructor(suite: Suite, secret: Uint8Array, cipher: AeadKey, mac: AeadKey) {
+  private constructor(suite: DocumentSuite, secret: Uint8Array, isWriter: boolean, cipher: AeadKey) {
     this.#suite = suite
-    this.#secret = secret
+    this.readKey = secret.slice(0, KEY_BYTES)
+    this.#roleKey = secret.slice(KEY_BYTES)
+    this.#isWriter = isWriter
     this.#cipher = cipher
-    this.#mac = mac
-  }
-
-  get readKey(): Uint8Array {
-    return this.#secret.slice(0, KEY_BYTES)
   }
 
   async seal(use: Use, plaintext: Uint8Array, nonce = this.#suite.random(SIZES.nonce)): Promise<Uint8Array> {
@@ -99,69 +126,74 @@ export class EpochKeys {
     return this.seal('checkpoint', state, (await this.#suite.hash.hmac(key, state)).slice(0, SIZES.nonce))
   }
 
-  /** Adds a MAC made with the write key, so that a reader cannot forge a live edit. */
-  async sealLive(update: Uint8Array): Promise<Uint8Array> {
+  /**
+   * Encrypts a live edit, and adds a MAC for writers and, if `hasReaders` is set, a signature for readers. The signature covers the
+   * ciphertext, so that it tells the edge nothing about the edit.
+   */
+  async sealLive(update: Uint8Array, hasReaders: boolean): Promise<Uint8Array> {
     const nonce = this.#suite.random(SIZES.nonce)
-    return concat(
-      await Promise.all([this.seal('live', update, nonce), this.#mac.seal(nonce, update, NO_BYTES)]),
-    )
+    const [sealed, mac] = await Promise.all([
+      this.seal('live', update, nonce),
+      this.#mac().then((key) => key.seal(nonce, update, NO_BYTES)),
+    ])
+    const signature = hasReaders ? await (await this.#signer()).sign(sealed) : NO_BYTES
+    return concat([Uint8Array.of(signature.length), signature, sealed, mac])
   }
 
-  /** Decrypts a live edit. Only writers have the key to check its MAC, so readers skip that check. */
-  async openLive(sealed: Uint8Array, isWriter: boolean): Promise<Uint8Array | undefined> {
-    const update = await this.open('live', sealed.subarray(0, -SIZES.tag))
-    if (update === undefined || !isWriter) return update
-    return (await this.#mac.open(sealed.slice(0, SIZES.nonce), update, sealed.slice(-SIZES.tag))) && update
+  /** Resolves to undefined unless the live edit was made with this epoch's write key. */
+  async openLive(frame: Uint8Array): Promise<Uint8Array | undefined> {
+    const signature = frame.subarray(1, 1 + (frame[0] ?? 0))
+    const [sealed, mac] = [frame.subarray(1 + signature.length, -SIZES.tag), frame.slice(-SIZES.tag)]
+    const update = await this.open('live', sealed)
+    if (update === undefined) return undefined
+    const isAuthentic = this.#isWriter
+      ? await (await this.#mac()).open(sealed.slice(0, SIZES.nonce), update, mac)
+      : await (await this.#suite.ed25519()).verify(this.#roleKey, signature, sealed).catch(() => false)
+    return isAuthentic ? update : undefined
   }
 
   /**
-   * Encrypts the keys for a member. If the member's public key is invalid, the result is all zeros rather than an error, so that a
-   * member with an invalid key cannot prevent the key rotation that removes someone else.
+   * Encrypts the keys for a member, in the roster entry that follows the one with the hash `previous`. If the member's public key is
+   * invalid, the result is all zeros rather than an error, so that such a member cannot prevent the key rotation that removes someone else.
    */
-  async envelopeFor({ sealingKey, role }: Pick<RosterSlot, 'sealingKey' | 'role'>): Promise<Uint8Array> {
-    const shared = await this.#suite.kem.encapsulate(sealingKey)
-    if (shared === undefined) return new Uint8Array(KEY_ENVELOPE_BYTES)
-    const secret = role === 'read' ? forReader(this.readKey) : this.#secret
-    const key = await this.#suite.aead.key(shared.sharedSecret)
-    return concat([shared.ciphertext, await key.seal(ZERO_NONCE, NO_BYTES, secret)])
+  async envelopeFor(recipient: Recipient, previous: Uint8Array): Promise<Uint8Array> {
+    const { role, sealingKey } = recipient
+    const roleKey = role === 'read' && this.#isWriter ? (await this.#signer()).publicKey : this.#roleKey
+    const secret = concat([this.readKey, roleKey])
+    const envelope = await hpke.seal(this.#suite, sealingKey, secret, envelopeContext(recipient, previous))
+    return envelope ?? new Uint8Array(KEY_ENVELOPE_BYTES)
   }
 }
-
-const forReader = (readKey: Uint8Array) => concat([readKey, new Uint8Array(KEY_BYTES)])
 
 /**
  * Decrypts the keys of every epoch that a slot can access, indexed by epoch. Each epoch's read key decrypts the read key of the epoch
  * before it.
  */
 export async function openEpochs(
-  suite: Suite,
+  suite: DocumentSuite,
   roster: DocumentRoster,
-  { envelope, sealingKey }: RosterSlot,
+  slot: RosterSlot,
   member: MemberKeys,
 ): Promise<EpochKeys[]> {
   const epochs: EpochKeys[] = []
-  let secret = envelope
-    ? await openKeyEnvelope(suite, member, sealingKey, envelope.bytes)
-    : concat(await Promise.all(['read', 'write'].map((use) => deriveDocumentKey(suite, member.seed, use))))
-  for (let epoch = envelope?.epoch ?? 0; secret !== undefined; epoch--) {
-    const keys = await EpochKeys.from(suite, secret)
+  const newest = slot.envelope?.epoch ?? 0
+  let secret = await openSecret(suite, slot, member)
+  for (let epoch = newest; secret !== undefined; epoch--) {
+    const keys = await EpochKeys.from(suite, secret, epoch === newest && slot.role !== 'read')
     epochs[epoch] = keys
-    const readKey = await keys.open('previous key', roster.epochs[epoch]?.previousKey ?? NO_BYTES)
-    secret = readKey && forReader(readKey)
+    secret = await keys.open('previous key', roster.epochs[epoch]?.previousKey ?? NO_BYTES)
   }
   return epochs
 }
 
-async function openKeyEnvelope(
-  suite: Suite,
-  member: MemberKeys,
-  sealingKey: Uint8Array,
-  envelope: Uint8Array,
-) {
+/** Opens the slot's envelope. The creator has none at first, and derives the keys instead. */
+async function openSecret(suite: Suite, slot: RosterSlot, member: MemberKeys) {
+  const { envelope, sealingKey } = slot
+  if (envelope === undefined)
+    return concat(
+      await Promise.all(['read', 'write'].map((use) => deriveDocumentKey(suite, member.seed, use))),
+    )
   const own = await sealingKeys(suite, member)
   const keys = equalBytes(own.publicKey, sealingKey) ? own : await member.published?.()
-  const shared = await keys?.decapsulate(envelope.slice(0, SIZES.kemCiphertext))
-  return (
-    shared && (await suite.aead.key(shared)).open(ZERO_NONCE, NO_BYTES, envelope.slice(SIZES.kemCiphertext))
-  )
+  return keys && hpke.open(suite, keys, envelope.bytes, envelopeContext(slot, envelope.previous))
 }

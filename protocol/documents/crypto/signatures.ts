@@ -1,6 +1,6 @@
 // Hashes, signs and verifies the entries of one document.
 
-import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
+import { concat, equalBytes, utf8, Writer } from '../../core/base/bytes.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
 import type { PlatformSuite } from '../../core/crypto/platform-suite.ts'
@@ -20,6 +20,8 @@ import type { DocumentRoster, RosterChange } from '../roster.ts'
 
 const ENTRY_CONTEXT = utf8('waypost/1 document entry')
 const proofContext = (kind: EntryKind) => utf8(`waypost/1 document ${kind}`)
+const proofMessage = ({ previous, signer }: Pick<EntryFields, 'previous' | 'signer'>, claim: Uint8Array) =>
+  new Writer().bytes(previous).u16(signer).bytes(claim).done()
 
 export function documentId(hash: Hash, creator: Uint8Array, salt: Uint8Array): Promise<Uint8Array> {
   return hash.sha256(utf8('waypost/1 document id'), creator, salt)
@@ -58,11 +60,19 @@ export class EntrySignatures {
   }
 
   /**
-   * A new member signs its own record, so that the holder of an invitation cannot join under another peer's
-   * id.
+   * Returns the body of a `join` or `replace` entry, which the slot `signer` will sign. The new member signs its own record, so that
+   * nobody can join under another peer's id. It also signs its envelope, so that nobody can exchange that for one with false keys.
    */
-  signJoin(key: SigningKey, record: MemberRecord, kind: 'join' | 'replace' = 'join'): Promise<Uint8Array> {
-    return key.sign(proofContext(kind), this.#joinMessage(record, this.#roster.hashAt(this.#roster.version)))
+  async joinBody(
+    key: SigningKey,
+    kind: 'join' | 'replace',
+    signer: number,
+    record: MemberRecord,
+    envelope: Uint8Array,
+  ): Promise<Uint8Array> {
+    const claim = concat([encodeMemberRecord(record), envelope])
+    const previous = this.#roster.hashAt(this.#roster.version)
+    return concat([claim, await key.sign(proofContext(kind), proofMessage({ previous, signer }, claim))])
   }
 
   async advance({ seq, digest }: LogPosition, { hash }: LogEntry): Promise<LogPosition> {
@@ -96,14 +106,10 @@ export class EntrySignatures {
     if (entry.kind === 'create')
       return equalBytes(await documentId(hash, added.id, proof), this.#id) ? change : undefined
     if (entry.kind === 'invite' || entry.kind === 'add') return change
-    const message = this.#joinMessage(added, entry.previous)
+    const message = proofMessage(entry, entry.body.subarray(0, -proof.length))
     return (await signatures.verify(added.signingKey, proofContext(entry.kind), message, proof))
       ? change
       : undefined
-  }
-
-  #joinMessage(record: MemberRecord, previous: Uint8Array): Uint8Array {
-    return concat([previous, encodeMemberRecord(record)])
   }
 
   #isSignedBy({ signingKey }: MemberRecord, { hash, signature }: LogEntry): Promise<boolean> {

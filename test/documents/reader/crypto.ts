@@ -44,10 +44,26 @@ export function passwordSeed(network: string, name: string, password: string): B
   return pbkdf2Sync(password.normalize('NFKC'), salt, 600_000, 32, 'sha256')
 }
 
+/** The key schedule of HPKE in base mode (RFC 9180, section 5.1). No output is longer than one hash. */
+function hpkeCipher(sharedSecret: Uint8Array, info: Buffer) {
+  const prefix = join('HPKE-v1HPKE', uint(2, 0x647a), uint(2, 1), uint(2, 3))
+  const hmac = (key: Part, ...parts: Part[]) =>
+    createHmac('sha256', key)
+      .update(join(...parts))
+      .digest()
+  const context = join(zeros(1), hmac('', prefix, 'psk_id_hash'), hmac('', prefix, 'info_hash', info))
+  const secret = hmac(sharedSecret, prefix, 'secret')
+  const expand = (label: string, length: number) =>
+    hmac(secret, uint(2, length), prefix, label, context, uint(1, 1)).subarray(0, length)
+  return chacha20poly1305(expand('key', 32), expand('base_nonce', 12))
+}
+
 export function memberOf(seed: Uint8Array) {
   const signing = ml_dsa65.keygen(derive(seed, 'signing'))
   const sealing = xWing.keygen(derive(seed, 'sealing'))
   const [id, accessKey] = [memberId(signing.publicKey), derive(seed, 'access')]
+  const info = (previous: Buffer, role: number) =>
+    join('waypost/1 document keys', previous, id, uint(1, role))
   return {
     id,
     accessKey,
@@ -55,13 +71,13 @@ export function memberOf(seed: Uint8Array) {
     record: join(id, signing.publicKey, sealing.publicKey, sha256(accessKey)),
     sign: (context: string, message: Uint8Array) =>
       ml_dsa65.sign(message, signing.secretKey, { context: join(context) }),
-    envelopeOf(keys: Uint8Array): Buffer {
+    envelopeOf(keys: Uint8Array, previous: Buffer, role: number): Buffer {
       const { cipherText, sharedSecret } = xWing.encapsulate(sealing.publicKey)
-      return join(cipherText, chacha20poly1305(sharedSecret, zeros(12)).encrypt(keys))
+      return join(cipherText, hpkeCipher(sharedSecret, info(previous, role)).encrypt(keys))
     },
-    openEnvelope(envelope: Buffer): Uint8Array {
+    openEnvelope(envelope: Buffer, previous: Buffer, role: number): Uint8Array {
       const secret = xWing.decapsulate(envelope.subarray(0, 1120), sealing.secretKey)
-      return chacha20poly1305(secret, zeros(12)).decrypt(envelope.subarray(1120))
+      return hpkeCipher(secret, info(previous, role)).decrypt(envelope.subarray(1120))
     },
   }
 }

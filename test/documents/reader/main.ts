@@ -26,13 +26,17 @@ export async function downloadByUrl(edge: string, link: string) {
   ]
   using invited = await openSocket(edge, id, invitation)
   const before = await invited.readRoster()
-  const { slots, length } = new Roster(before)
+  const { slots, length, removals } = new Roster(before)
   const slot = slots.findIndex((each) => each.id.equals(invitation.id))
-  const keys = invitation.openEnvelope(slots[slot]?.envelope as Buffer)
+  const { envelope, role = 0, from = 0 } = slots[slot] ?? {}
+  // Each removal after the invitation has given it a new envelope.
+  const issuedIn = before.roster[Math.max(from, removals.at(-1)?.index ?? 0)]
+  const keys = invitation.openEnvelope(envelope as Buffer, issuedIn?.previous as Buffer, role)
   const previous = before.roster.at(-1)?.hash as Buffer
-  const proof = member.sign('waypost/1 document join', join(previous, member.record))
+  const claim = join(member.record, member.envelopeOf(keys, previous, role))
+  const proof = member.sign('waypost/1 document join', join(previous, uint(2, slot), claim))
   const header = join(Uint8Array.of(1, KIND.join), uint(2, 0), uint(2, length), uint(2, slot), previous)
-  const content = join(header, member.record, member.envelopeOf(keys), proof)
+  const content = join(header, claim, proof)
   const signature = invitation.sign('waypost/1 document entry', sha256(id, content))
   await invited.append(join(uint(2, signature.length), signature, content))
   using socket = await openSocket(edge, id, member)

@@ -1,6 +1,6 @@
 // Checks the signatures, roles and order of a document's entries, and decrypts them.
 
-import { documentId, fieldsOf, isSigned, join, memberId, sha256, unseal, zeros } from './crypto.ts'
+import { documentId, fieldsOf, isSigned, join, memberId, sha256, uint, unseal, zeros } from './crypto.ts'
 
 export const KIND = {
   edit: 0,
@@ -111,6 +111,7 @@ export class Roster {
   }
 
   #change({ kind, version: index, previous, body }: Entry, signer: Slot): void {
+    const proven = join(previous, uint(2, this.slots.indexOf(signer)), body.subarray(0, -3309))
     const { number, take, list } = fieldsOf(body)
     const present = () => this.slots.filter(({ until }) => until > index)
     const needsAdmin = kind === KIND.invite || kind === KIND.remove || kind === KIND.add
@@ -126,7 +127,7 @@ export class Roster {
         if (slot === signer || slot.id.equals(record.subarray(0, 32))) slot.until = index
       const member = Object.assign(this.#add(index, signer.role, record), { envelope: take(ENVELOPE_BYTES) })
       check(
-        isSigned(member.key, 'waypost/1 document join', join(previous, record), take()),
+        isSigned(member.key, 'waypost/1 document join', proven, take()),
         'a join entry has an invalid proof',
       )
     } else if (kind === KIND.replace) {
@@ -135,7 +136,7 @@ export class Roster {
       signer.until = index
       const member = Object.assign(this.#add(index, signer.role, record), { envelope: take(ENVELOPE_BYTES) })
       check(
-        isSigned(member.key, 'waypost/1 document replace', join(previous, record), take()),
+        isSigned(member.key, 'waypost/1 document replace', proven, take()),
         'a replace entry has an invalid proof',
       )
     } else if (kind === KIND.add) {

@@ -202,7 +202,8 @@ class Schedule {
     const { log, clients } = edge.server
     const hostile = this.#devices.find((each) => each instanceof HostileDevice)
     const reader = this.#devices.find(({ replica }) => replica?.membership.slot?.role === 'read')?.replica
-    const forged = this.#edgeKind === 'lying' && (await reader?.membership.keys?.sealLive(forbiddenUpdate()))
+    const forged =
+      this.#edgeKind === 'lying' && (await reader?.membership.keys?.sealLive(forbiddenUpdate(), true))
     if (forged) for (const client of clients) client.send(documentFrame('edit', 0, forged))
     const entry = hostile?.backdated
     if (entry !== undefined && log.roster.isVoid(entry) && this.#edgeKind === 'lying') {

@@ -1,0 +1,95 @@
+// Tests that members who may not write cannot show forged text to others, even though the edge relays whatever they send.
+
+import { expect, it } from 'vitest'
+import type { Replica } from '../../client/documents/replica.ts'
+import type { LogClient } from '../../durable-objects/documents/log-server.ts'
+import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
+import type { EpochKeys } from '../../protocol/documents/crypto/keys.ts'
+import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
+import type { DocumentRole } from '../../protocol/documents/entry.ts'
+import { documentFrame } from '../../protocol/documents/frames.ts'
+import type { RosterSlot } from '../../protocol/documents/roster.ts'
+import type { SimulatedDevice } from './simulation/device.ts'
+import { SimulatedDocument } from './simulation/document.ts'
+import { FORBIDDEN, forbiddenUpdate } from './simulation/hostile-device.ts'
+
+const replicaOf = ({ replica }: SimulatedDevice) => replica as Replica
+const keysOf = (device: SimulatedDevice) => replicaOf(device).membership.keys as EpochKeys
+const isFooled = (device: SimulatedDevice) => replicaOf(device).doc.getMap('marks').has(FORBIDDEN)
+
+/** Ada is the admin, Bob is an honest reader, and Eve is hostile. */
+async function create(role: DocumentRole) {
+  const document = await SimulatedDocument.create(1)
+  const { owner: ada, edge } = document
+  await document.settle([ada])
+  const [bob, eve] = [await document.admit('bob', 'read'), await document.admit('eve', role)]
+  await document.settle([ada, bob])
+  const admin = replicaOf(ada)
+  const relay = async (frame: Uint8Array) => {
+    for (const client of edge.server.clients) client.send(documentFrame('edit', 0, frame))
+    await document.pass(1_000)
+  }
+  const changeRole = ({ access }: SimulatedDevice, to: DocumentRole) =>
+    document.changeRoster(admin, () =>
+      admin.membership.addMember(admin.membership.roster.find(access.self.id) as RosterSlot, to, 0),
+    )
+  return { document, edge, admin, ada, bob, eve, relay, changeRole }
+}
+
+it("ignores a reader's live edits, with or without a signature", async () => {
+  const { ada, bob, eve, relay } = await create('read')
+  for (const isSigned of [false, true]) await relay(await keysOf(eve).sealLive(forbiddenUpdate(), isSigned))
+  expect([ada, bob].map(isFooled)).toEqual([false, false])
+})
+
+it("shows a writer's keystrokes to a reader before they are in the log", async () => {
+  const { document, edge, ada, bob, eve, changeRole } = await create('write')
+  changeRole(eve, 'read')
+  await document.pass(5_000)
+  edge.settings.bytesMax = 0
+  edge.hibernate()
+  replicaOf(ada).doc.getText('body').insert(0, 'a')
+  await document.pass(1_000)
+  const texts = [bob, eve].map((device) => replicaOf(device).doc.getText('body').toString())
+  expect([texts, edge.server.log.head.seq]).toEqual([['a', 'a'], 0])
+})
+
+it.each(['demoted', 'removed'])(
+  'ignores the live and backdated edits of a writer who was %s',
+  async (how) => {
+    const { document, edge, admin, ada, bob, eve, relay, changeRole } = await create('write')
+    const old = keysOf(eve)
+    const backdated = await replicaOf(eve).membership.sign('edit', await old.seal('edit', forbiddenUpdate()))
+    if (how === 'demoted') changeRole(eve, 'read')
+    else document.changeRoster(admin, () => admin.membership.remove(eve.access.self.id, 0))
+    await document.pass(5_000)
+    for (const keys of [old, keysOf(eve)]) await relay(await keys.sealLive(forbiddenUpdate(), true))
+    const { log } = edge.server
+    const signatures = new EntrySignatures(document.suite, ada.access.id, log.roster)
+    log.append(backdated, await signatures.advance(log.head, backdated), [])
+    edge.cut()
+    await document.settle([ada, bob])
+    expect([ada, bob].map(isFooled)).toEqual([false, false])
+  },
+)
+
+it("ignores a reader's live edit while its victim is being promoted, and has the role but not yet the keys of a writer", async () => {
+  const { document, bob, eve, relay, changeRole } = await create('read')
+  replicaOf(bob).membership.openKeys = async () => {}
+  changeRole(bob, 'write')
+  await document.pass(5_000)
+  await relay(await keysOf(eve).sealLive(forbiddenUpdate(), true))
+  expect([replicaOf(bob).membership.isWriter, isFooled(bob)]).toEqual([true, false])
+})
+
+it('does not report a demotion as done if the edge refuses the rotation that completes it', async () => {
+  const { document, edge, eve, changeRole } = await create('write')
+  const { roster } = edge.server.log
+  const socket = [...edge.server.clients].find(({ record }) => record.slot === 0) as LogClient
+  socket.denied = () => (roster.needsNewKeys ? DENIED.send : 0)
+  const { promise, resolve, reject } = Promise.withResolvers<void>()
+  const outcome = promise.catch(({ code }) => code)
+  Object.assign(changeRole(eve, 'read'), { resolve, reject })
+  await document.pass(5_000)
+  expect([await outcome, roster.epoch]).toEqual(['not-allowed', 0])
+})

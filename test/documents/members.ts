@@ -1,0 +1,60 @@
+// The members of one document, with the real algorithms and fixed randomness. They pass roster entries to each other without an edge.
+
+import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
+import { DeviceLog } from '../../client/documents/device-log.ts'
+import { type DocumentAccess, Membership } from '../../client/documents/membership.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { pureEd25519 } from '../../protocol/core/crypto/pure-ed25519.ts'
+import { type DocumentSuite, memberKeys } from '../../protocol/documents/crypto/keys.ts'
+import { documentId } from '../../protocol/documents/crypto/signatures.ts'
+import { type DocumentRole, encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
+import { fixedSuite } from '../core/crypto/golden.ts'
+
+export class Members {
+  readonly suite: DocumentSuite
+  readonly #all: Membership[] = []
+  #id: Uint8Array = NO_BYTES
+
+  constructor(seed: string) {
+    this.suite = { ...fixedSuite(seed), ed25519: async () => pureEd25519 }
+  }
+
+  async create(): Promise<Membership> {
+    const [self, salt] = [await this.#newKeys(), this.suite.random(32)]
+    this.#id = await documentId(this.suite.hash, self.id, salt)
+    return this.open({ self, creation: { salt, role: 'admin' } })
+  }
+
+  /** Opens the document with the current roster, by default as a new identity. */
+  async open(access: Partial<DocumentAccess> = {}): Promise<Membership> {
+    const self = access.self ?? (await this.#newKeys())
+    const device = new DeviceLog({
+      storage: memoryStorage(),
+      name: '',
+      tab: '',
+      freeStorage: async () => false,
+    })
+    const membership = new Membership(this.suite, { id: this.#id, self, ...access }, device)
+    await membership.load(this.#all[0]?.roster.entries.map(encodeLogEntry) ?? [], access.creation)
+    await membership.openKeys()
+    this.#all.push(membership)
+    return membership
+  }
+
+  async admit(admin: Membership, role: DocumentRole): Promise<Membership> {
+    const invitation = await this.#newKeys()
+    await this.publish(await admin.invite(invitation, role, 0))
+    const guest = await this.open({ invitation })
+    await this.publish(await guest.join())
+    return guest
+  }
+
+  async publish(entry: LogEntry | undefined): Promise<void> {
+    for (const member of this.#all)
+      if (!entry || !(await member.add([encodeLogEntry(entry)]))) throw new Error('the entry was refused')
+  }
+
+  #newKeys() {
+    return memberKeys(this.suite, this.suite.random(32))
+  }
+}

@@ -1,0 +1,52 @@
+// Tests how a member recovers from a stolen key on an open edge, where there are no logins and no user directory.
+// @module-tag slow
+
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import { listDocuments, moveDocuments, openDocument } from '../../client/documents/index.ts'
+import { replaceIdentity } from '../../client/users/api.ts'
+import { openClient } from '../support/clients.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { deviceDirectory, secretOf } from '../support/users.ts'
+import { body, saved, shows, text } from './helpers.ts'
+
+let edge: LocalEdge
+beforeAll(async () => {
+  edge = await LocalEdge.start()
+})
+afterAll(() => edge?.stop())
+
+const openAda = (device: number, version: number) =>
+  openClient(edge.url, {
+    identity: { name: 'ada', secret: () => secretOf('ada', version) },
+    directory: deviceDirectory(device),
+  })
+const replacement = { secret: () => secretOf('ada', 2), documents: moveDocuments }
+
+it('locks the old key out, and keeps the names, the roles and the unsent edits of another device', async () => {
+  const [laptop, phone] = [await openAda(1, 1), await openAda(2, 1)]
+  const spec = await openDocument(laptop, 'spec')
+  body(spec).insert(0, 'spec')
+  await saved(spec)
+  const bobs = await openDocument(await openClient(edge.url), 'notes')
+  await openDocument(laptop, await bobs.members.invite('write'))
+  const left = await openDocument(phone, bobs.url)
+
+  const { id, lost } = await replaceIdentity(laptop, replacement)
+  expect(lost).toEqual([])
+  await expect.poll(() => bobs.members.list()[1]).toMatchObject({ id, role: 'write' })
+  await expect.poll(() => left.error?.code).toBe('identity-replaced')
+  body(bobs).insert(0, 'new')
+  await saved(bobs)
+  await shows(await openDocument(await openAda(1, 2), bobs.url), 'new')
+  expect(text(left), 'the old key reads nothing new').toBe('')
+
+  left.doc.getMap('unsent').set('edit', true)
+  await saved(left, 'device')
+  expect(await replaceIdentity(phone, replacement)).toEqual({ id, lost: [] })
+  await openDocument(await openAda(2, 2), bobs.url)
+  await expect.poll(() => bobs.doc.getMap('unsent').get('edit')).toBe(true)
+
+  const tablet = await openAda(3, 2)
+  await listDocuments(tablet)
+  await shows(await openDocument(tablet, 'spec'), 'spec')
+})
