@@ -11,7 +11,7 @@ import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { FeatureHost } from '../core/index.ts'
 
 const CONTEXT = utf8('waypost/1 circuit request')
-const REQUEST = t.record({
+export const REQUEST = t.record({
   number: t.u32,
   publicKey: t.bytes(SIZES.signaturePublicKey),
   signature: t.bytes(SIZES.signature),

@@ -127,7 +127,7 @@ export function stunAttributes(message: Uint8Array): ReadonlyMap<number, Uint8Ar
 }
 
 /** Returns undefined unless the message is a binding response with an IPv4 address. */
-function mappedAddress(message: Uint8Array): UdpAddress | undefined {
+export function mappedAddress(message: Uint8Array): UdpAddress | undefined {
   const value = stunAttributes(message).get(XOR_MAPPED_ADDRESS)
   if (value?.length !== 8 || viewOf(message).getUint16(0) !== BINDING_RESPONSE) return undefined
   const address = viewOf(value).getUint32(4) ^ MAGIC_COOKIE

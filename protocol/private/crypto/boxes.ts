@@ -20,14 +20,14 @@ const BARE_ENVELOPE = t.mapped(
   (envelope) => concat([new Uint8Array(PUT_HEADER_BYTES), envelope]),
 )
 /** The content of a delivery box. `put` is the body of a request to the mailbox. */
-const PAYLOAD = t.union({
+export const PAYLOAD = t.union({
   cover: {},
   user: { mailbox: peerIdCodec, envelope: BARE_ENVELOPE },
   mailbox: { mailbox: peerIdCodec, put: t.rest },
 })
 export type Payload = t.Infer<typeof PAYLOAD>
 /** The content of a middle box. */
-const FORWARD = t.record({ to: peerIdCodec, box: t.rest })
+export const FORWARD = t.record({ to: peerIdCodec, box: t.rest })
 
 export type BoxContent = Payload | ({ readonly kind: 'forward' } & t.Infer<typeof FORWARD>)
 

@@ -17,7 +17,7 @@ import { PRIVATE_MESSAGE_BYTES_MAX } from '../limits.ts'
 
 export const BODY_ID_BYTES = 16
 
-const BODY = t.record({
+export const BODY = t.record({
   /**
    * A receipt carries the id of the message that it confirms. A loop is an envelope that a user sends to itself. It needs no signature,
    * because only that user knows its id.

@@ -15,7 +15,11 @@ const HOP_KEY = t.record({
   period: t.u32,
 })
 export type HopKey = t.Infer<typeof HOP_KEY>
-const RECORD = t.record({ hopKey: HOP_KEY, identity: t.bytes(SIZES.signaturePublicKey), signature: t.rest })
+export const RECORD = t.record({
+  hopKey: HOP_KEY,
+  identity: t.bytes(SIZES.signaturePublicKey),
+  signature: t.rest,
+})
 
 const CONTEXT = utf8('waypost/1 private hop')
 const SIGNED_BYTES = SIZES.kemPublicKey + 4

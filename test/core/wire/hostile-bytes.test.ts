@@ -1,9 +1,8 @@
-// Feeds random input to every function that parses bytes from other peers. Each must return a value or throw its typed
-// error, and must neither read outside its input nor modify it.
+// Feeds generated frames to the core's parsers. Each must return a value or throw its typed error, and must neither read outside its input
+// nor modify it. test/fuzz/ applies the same checks to all decoders, with inputs that coverage guides.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { WireError } from '../../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { newestDepartures } from '../../../protocol/core/room/departures.ts'
@@ -12,26 +11,8 @@ import { offeredJoin, offersWaypost } from '../../../protocol/core/room/upgrade-
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import { FRAME, JOIN_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
 import { decode, encode, tryDecode } from '../../../protocol/core/wire/frames.ts'
+import { checkDecoder } from '../../support/decoder.ts'
 import { anyFrame, bytes, frameLike, member } from './arbitrary.ts'
-
-const MARGIN = 70_000 // more than any 16-bit length could reach
-
-/** Copies the bytes into the middle of a larger buffer that is filled with `canary`, and returns a view of the copy. */
-function surrounded(inner: Uint8Array, canary: number): Uint8Array {
-  const outer = new Uint8Array(inner.length + 2 * MARGIN).fill(canary)
-  outer.set(inner, MARGIN)
-  return outer.subarray(MARGIN, MARGIN + inner.length)
-}
-
-/** Returns a copy of the result, or the name of the problem. Any other error fails the test. */
-function outcome(read: (bytes: Uint8Array) => unknown, given: Uint8Array): unknown {
-  try {
-    return structuredClone(read(given))
-  } catch (error) {
-    if (error instanceof WireError) return error.problem
-    throw error
-  }
-}
 
 const records = fc.oneof(
   frameLike,
@@ -51,17 +32,9 @@ describe.each([
   ['decodeCbor', decodeCbor, bytes],
   ['unpackMember', unpackMember, records],
 ] as const)('%s', (_, read, inputs) => {
-  it('ignores the surrounding bytes, and does not modify its input', () => {
-    const [low, high] = [0x00, 0xff]
-    fc.assert(
-      fc.property(inputs, (given) => {
-        const alone = outcome(read, given.slice())
-        for (const canary of [low, high]) {
-          const view = surrounded(given, canary)
-          expect(outcome(read, view)).toEqual(alone)
-          expect(Buffer.compare(view, given)).toBe(0)
-        }
-      }),
+  it('ignores the surrounding bytes, and does not modify its input', async () => {
+    await fc.assert(
+      fc.asyncProperty(inputs, async (given) => void (await checkDecoder(read, given))),
       { numRuns: 400 },
     )
   })

@@ -1,0 +1,15 @@
+// The decoders of this folder's code that read bytes from a peer or the network. `npm run test:long -- fuzz` fuzzes them.
+
+import { decodeMessage, decodeVertex, EDGE_FRAME, PROOF } from '../../protocol/agreement/crypto/wire.ts'
+import { tryDecode } from '../../protocol/core/base/codec.ts'
+import { pureHash } from '../../protocol/core/crypto/noble.ts'
+import { type Decoders, ofCodec } from '../support/decoder.ts'
+
+export const decoders: Decoders = {
+  'protocol/agreement/crypto/wire.ts': {
+    decodeVertex: (bytes) => decodeVertex(pureHash, bytes),
+    decodeMessage: (bytes) => decodeMessage(pureHash, bytes),
+    proof: (bytes) => tryDecode(PROOF, bytes),
+    edgeFrame: ofCodec(EDGE_FRAME),
+  },
+}

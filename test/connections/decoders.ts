@@ -1,0 +1,10 @@
+// The decoders of this folder's code that read bytes from a peer or the network. `npm run test:long -- fuzz` fuzzes them.
+
+import { REQUEST } from '../../client/connections/circuit-requests.ts'
+import { placementCodec, tryDecodeFrame } from '../../protocol/connections/frames.ts'
+import { type Decoders, ofCodec } from '../support/decoder.ts'
+
+export const decoders: Decoders = {
+  'protocol/connections/frames.ts': { tryDecodeFrame, placement: ofCodec(placementCodec) },
+  'client/connections/circuit-requests.ts': { circuitRequest: ofCodec(REQUEST) },
+}

@@ -1,0 +1,88 @@
+// The decoders of this folder's code that read bytes from a peer or the network. `npm run test:long -- fuzz` fuzzes them.
+
+import { decompress } from '../../client/core/base/deflate.ts'
+import { parseOffer } from '../../client/core/channels/files/offer.ts'
+import { mappedAddress } from '../../client/core/webrtc/node-stun.ts'
+import { readChallenge } from '../../protocol/core/admission/challenge.ts'
+import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { fromBase64url } from '../../protocol/core/base/encoding.ts'
+import { parseJsonFields } from '../../protocol/core/base/json.ts'
+import {
+  parseAttemptInfo,
+  parseIceServers,
+  parsePathInfo,
+  parseTurnServers,
+} from '../../protocol/core/edge/bootstrap.ts'
+import { parseEdges } from '../../protocol/core/edge/settings/filter-lists.ts'
+import { parseTraceparent } from '../../protocol/core/edge/trace/trace-context.ts'
+import { decodeEvent } from '../../protocol/core/edge/tunnel/events.ts'
+import { readFrame, readService, unpad } from '../../protocol/core/group-encryption/frames.ts'
+import { DatagramReceiver, DatagramSender } from '../../protocol/core/link/redundancy.ts'
+import { isPosition, isRepairRequest, isStatus } from '../../protocol/core/room/delivery/messages.ts'
+import { readOrigin } from '../../protocol/core/room/origin.ts'
+import { offeredJoin, offeredPass } from '../../protocol/core/room/upgrade-headers.ts'
+import { readAuth, readM1, readM2, readM3, typeOf } from '../../protocol/core/session/handshake/layout.ts'
+import { readJoining } from '../../protocol/core/session/handshake/path-joiner.ts'
+import { fingerprintOf } from '../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
+import { readHeader } from '../../protocol/core/session/records/layout.ts'
+import { decodeStreams } from '../../protocol/core/streams/frames.ts'
+import { decodeProfile } from '../../protocol/core/webrtc/paths/profile.ts'
+import { framesOf } from '../../protocol/core/wire/batch.ts'
+import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
+import { decode, encode, tryDecode } from '../../protocol/core/wire/frames.ts'
+import { type Decoders, ofJson, ofText, rejectingWith, roundTrip } from '../support/decoder.ts'
+
+export const decoders: Decoders = {
+  'protocol/core/wire/frames.ts': { frame: roundTrip(decode, encode), tryDecode },
+  'protocol/core/wire/batch.ts': { framesOf },
+  'protocol/core/wire/feature-message.ts': { tryDecodeFeatureMessage },
+  'protocol/core/base/cbor.ts': {
+    decodeCbor: roundTrip(decodeCbor, (values) => encodeCbor(values, 'value')),
+  },
+  'protocol/core/base/encoding.ts': { fromBase64url: ofText(fromBase64url) },
+  'protocol/core/base/json.ts': { parseJsonFields: ofText(parseJsonFields) },
+  'protocol/core/admission/challenge.ts': { readChallenge },
+  'protocol/core/edge/bootstrap.ts': {
+    parseIceServers: ofJson(parseIceServers),
+    parseTurnServers: ofJson(parseTurnServers),
+    parsePathInfo: ofJson(parsePathInfo),
+    parseAttemptInfo: ofJson(parseAttemptInfo),
+  },
+  'protocol/core/edge/settings/filter-lists.ts': { parseEdges: ofJson(parseEdges) },
+  'protocol/core/edge/trace/trace-context.ts': { parseTraceparent: ofText(parseTraceparent) },
+  'protocol/core/edge/tunnel/events.ts': { decodeEvent: ofText(decodeEvent) },
+  'protocol/core/group-encryption/frames.ts': { readFrame, readService, unpad },
+  'protocol/core/link/redundancy.ts': {
+    datagram: (bytes) => new DatagramReceiver().unpack(bytes, new DatagramSender()).data,
+  },
+  'protocol/core/room/delivery/messages.ts': {
+    repair: (bytes) =>
+      decodeCbor(bytes).find((value) => isPosition(value) || isRepairRequest(value) || isStatus(value)),
+  },
+  'protocol/core/room/origin.ts': { readOrigin },
+  'protocol/core/room/upgrade-headers.ts': {
+    offeredJoin: ofText(offeredJoin),
+    offeredPass: ofText(offeredPass),
+  },
+  'protocol/core/session/handshake/layout.ts': { typeOf, readM1, readM2, readM3, readAuth },
+  'protocol/core/session/handshake/path-joiner.ts': {
+    readJoining: (bytes) => readJoining('join', bytes) ?? readJoining('accept', bytes),
+  },
+  'protocol/core/session/key-exchange/dtls-fingerprint.ts': { fingerprintOf: ofText(fingerprintOf) },
+  'protocol/core/session/records/layout.ts': { readHeader },
+  'protocol/core/streams/frames.ts': { decodeStreams },
+  'protocol/core/webrtc/paths/profile.ts': { decodeProfile },
+  'client/core/base/deflate.ts': {
+    decompress: rejectingWith(
+      (error) => 'code' in error || error.message.includes('size limit'),
+      (bytes) => decompress(bytes, 65_536),
+    ),
+  },
+  'client/core/channels/files/offer.ts': {
+    parseOffer: rejectingWith(
+      (error) => error.message.includes('does not describe a file'),
+      (bytes) => parseOffer(decodeCbor(bytes)[0]),
+    ),
+  },
+  'client/core/webrtc/node-stun.ts': { mappedAddress },
+}

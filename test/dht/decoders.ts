@@ -1,0 +1,40 @@
+// The decoders of this folder's code that read bytes from a peer or the network. `npm run test:long -- fuzz` fuzzes them.
+
+import { HELLO, PRESENCE } from '../../client/dht/mesh/node-id.ts'
+import { readNode } from '../../client/dht/unixfs.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { answerReader, wantReader } from '../../protocol/dht/block-exchange/frames.ts'
+import { tryDecodeMesh } from '../../protocol/dht/mesh/messages.ts'
+import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
+import {
+  readProvidedHead,
+  readProvidedKey,
+  readProvidedList,
+} from '../../protocol/dht/records/provider-list.ts'
+import { readIpns, readRecord, readValue } from '../../protocol/dht/records/record.ts'
+import { readSigned } from '../../protocol/dht/records/signed-record.ts'
+import { chunksOf, type Decoders, ofCodec, rejectingWith, unlessEmpty } from '../support/decoder.ts'
+
+function framesIn(bytes: Uint8Array, read: (chunk: Uint8Array) => readonly unknown[] | string) {
+  const frames: unknown[] = []
+  for (const chunk of chunksOf(bytes)) {
+    const more = read(chunk)
+    if (typeof more === 'string') return undefined
+    frames.push(...more)
+  }
+  return unlessEmpty(frames)
+}
+
+export const decoders: Decoders = {
+  'protocol/dht/block-exchange/frames.ts': {
+    wants: (bytes) => framesIn(bytes, wantReader()),
+    answers: (bytes) => framesIn(bytes, answerReader()),
+  },
+  'protocol/dht/mesh/messages.ts': { tryDecodeMesh },
+  'protocol/dht/records/announcement.ts': { tryDecodeAnnouncement },
+  'protocol/dht/records/provider-list.ts': { readProvidedHead, readProvidedList, readProvidedKey },
+  'protocol/dht/records/record.ts': { readValue, readIpns, readRecord },
+  'protocol/dht/records/signed-record.ts': { readSigned },
+  'client/dht/mesh/node-id.ts': { hello: ofCodec(HELLO), presence: ofCodec(PRESENCE) },
+  'client/dht/unixfs.ts': { readNode: rejectingWith((error) => error instanceof WaypostError, readNode) },
+}

@@ -1,0 +1,62 @@
+// The decoders of this folder's code that read bytes from a peer or the network. `npm run test:long -- fuzz` fuzzes them.
+
+import { parseUrl } from '../../client/documents/document-access.ts'
+import { Reader } from '../../protocol/core/base/bytes.ts'
+import {
+  blobOf,
+  type EntryFields,
+  type LogEntry,
+  parseLogEntry,
+  positionOf,
+  readMemberRecord,
+  readRole,
+} from '../../protocol/documents/entry.ts'
+import { parseDocumentFrame, parsePage, parseRead } from '../../protocol/documents/frames.ts'
+import { DocumentRoster } from '../../protocol/documents/roster.ts'
+import { SHARE } from '../../protocol/documents/shares.ts'
+import { type Decoders, ofCodec, ofText, rejectingWith, unlessEmpty } from '../support/decoder.ts'
+
+const KINDS = ['create', 'invite', 'add', 'join', 'replace', 'leave', 'remove'] as const
+
+/**
+ * Reads the input as roster entries whose signatures are valid, and returns the kinds of those that the roster accepts. Each entry is a kind,
+ * a signer, the length of its body and the start of its body. The rest of the body is zeros, so that the input can be short.
+ */
+function rosterAfter(bytes: Uint8Array) {
+  const roster = new DocumentRoster()
+  const from = new Reader(bytes)
+  while (from.remaining > 0) {
+    const [kind = 'create', signer, body] = [KINDS[from.u8()], from.u8(), new Uint8Array(from.u16())]
+    body.set(from.bytes(from.u8()).subarray(0, body.length))
+    const { version } = roster
+    const entry = {
+      kind,
+      signer,
+      version,
+      previous: roster.hashAt(version),
+      body,
+      hash: new Uint8Array(32).fill(version),
+    } as LogEntry
+    const change = roster.check(entry)
+    if (change !== undefined) roster.apply(entry, change)
+  }
+  return unlessEmpty(roster.entries.map(({ kind }) => kind))
+}
+
+export const decoders: Decoders = {
+  'protocol/documents/entry.ts': {
+    parseLogEntry,
+    blobOf: (body) => blobOf({ body } as EntryFields),
+    positionOf: (body) => positionOf({ body } as EntryFields),
+    memberRecord: (bytes) => {
+      const from = new Reader(bytes)
+      return [readRole(from), readMemberRecord(from)]
+    },
+  },
+  'protocol/documents/frames.ts': { parseDocumentFrame, parseRead, parsePage },
+  'protocol/documents/roster.ts': { roster: rosterAfter },
+  'protocol/documents/shares.ts': { share: ofCodec(SHARE) },
+  'client/documents/document-access.ts': {
+    parseUrl: rejectingWith((error) => error.message.includes('URL is incomplete'), ofText(parseUrl)),
+  },
+}

@@ -1,0 +1,23 @@
+// The decoders of this folder's code that read bytes from a peer or the network. `npm run test:long -- fuzz` fuzzes them.
+
+import { ADDRESS, HEADER, INITIAL_MESSAGE, readOutside } from '../../protocol/mail/crypto/envelope.ts'
+import { readHead, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
+import { tryDecodeContent } from '../../protocol/mail/envelope-content.ts'
+import { tryDecodeMail, tryDecodePutRequest } from '../../protocol/mail/frames.ts'
+import { CURSOR } from '../../protocol/mail/mailbox/cursor.ts'
+import { parseMailboxName } from '../../protocol/mail/mailbox/devices.ts'
+import { type Decoders, ofCodec, ofText } from '../support/decoder.ts'
+
+export const decoders: Decoders = {
+  'protocol/mail/crypto/envelope.ts': {
+    readOutside,
+    header: ofCodec(HEADER),
+    address: ofCodec(ADDRESS),
+    initialMessage: ofCodec(INITIAL_MESSAGE),
+  },
+  'protocol/mail/crypto/prekey-publication.ts': { readHead, splitPublication },
+  'protocol/mail/envelope-content.ts': { tryDecodeContent },
+  'protocol/mail/frames.ts': { tryDecodeMail, tryDecodePutRequest },
+  'protocol/mail/mailbox/cursor.ts': { cursor: ofCodec(CURSOR) },
+  'protocol/mail/mailbox/devices.ts': { parseMailboxName: ofText(parseMailboxName) },
+}

@@ -1,0 +1,13 @@
+// The decoders of this folder's code that read bytes from a peer or the network. `npm run test:long -- fuzz` fuzzes them.
+
+import { decodeFrames } from '../../protocol/topics/frames.ts'
+import { parseMessage, parsePublisherKey } from '../../protocol/topics/message.ts'
+import type { Decoders } from '../support/decoder.ts'
+
+export const decoders: Decoders = {
+  'protocol/topics/frames.ts': {
+    peerFrames: (bytes) => decodeFrames(bytes, 'peer'),
+    relayFrames: (bytes) => decodeFrames(bytes, 'relay'),
+  },
+  'protocol/topics/message.ts': { parseMessage, parsePublisherKey },
+}
