@@ -15,9 +15,12 @@ export interface RankedEdge {
   readonly url: string
   readonly score: number
   readonly latencyMs: number
+  /** This is 0 if it could not be measured, and `error` then says why. */
   readonly bandwidthMbps: number
   readonly load: number
   readonly reliability: number
+  /** Why the bandwidth probe failed, or else why another request did. Undefined if none failed. */
+  readonly error: unknown
 }
 
 async function timed(edge: string, path: string) {
@@ -33,7 +36,8 @@ async function timed(edge: string, path: string) {
   )
     text += next.value
   await reader?.cancel()
-  return { text: response.ok ? text.slice(0, READ_BYTES_MAX) : '', ms: nowMs() - startMs }
+  if (!response.ok) throw new Error(`${response.url} answered with status ${response.status}`)
+  return { text: text.slice(0, READ_BYTES_MAX), ms: nowMs() - startMs }
 }
 
 async function measure(url: string, network: string) {
@@ -42,15 +46,22 @@ async function measure(url: string, network: string) {
     return { ms, difficulty: Number(JSON.parse(text).difficulty) || 0 }
   })
   // A request that fails counts against the edge's reliability.
-  const answers = (await Promise.allSettled(requests)).flatMap((each) => ('value' in each ? each.value : []))
+  const errors: unknown[] = []
+  const failed = (error: unknown) => void errors.push(error)
+  const answers = (await Promise.all(requests.map((each) => each.catch(failed)))).filter((each) => !!each)
   const latencyMs = Math.min(...answers.map(({ ms }) => ms))
   // The OpenAPI document is the largest response that an edge gives to anyone. It may be compressed, so this is a rough estimate.
-  const large = answers[0] && (await timed(url, '/openapi.json').catch(() => undefined))
+  const large = answers[0] && (await timed(url, '/openapi.json').catch(failed))
   const bandwidthMbps = large ? (8 * large.text.length) / Math.max(1, large.ms) / 1_000 : 0
   // An edge publishes no load, but it demands more proof of work as it gets busier.
   const load = Math.min(1, Math.max(0, answers[0]?.difficulty ?? 0) / PROOF_OF_WORK_BITS_MAX)
   const facts = { latencyMs, bandwidthMbps, load, reliability: answers.length / SAMPLES }
-  return { url, ...facts, score: answers.length === 0 ? 0 : relayScore(facts, undefined) }
+  return {
+    url,
+    ...facts,
+    score: answers.length === 0 ? 0 : relayScore(facts, undefined),
+    error: errors.pop(),
+  }
 }
 
 /**

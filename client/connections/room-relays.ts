@@ -1,21 +1,18 @@
 // Connects room members through a third member during an outage, as protocol/connections/relay-table.ts decides, and forwards the records
 // of other members when this client is their relay.
 
-import { ForwardingShares } from '../../protocol/connections/bandwidth/forwarding-shares.ts'
+import { ForwardingQueue } from '../../protocol/connections/bandwidth/forwarding-queue.ts'
 import { encodeFrame, endpointOf, keyOf, type RelayFrame } from '../../protocol/connections/frames.ts'
 import { RELAY_TICK_MS, RelayTable, type RoomMember } from '../../protocol/connections/relay-table.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
-import { MIB } from '../../protocol/core/base/units.ts'
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
 import { type Endpoint, type FeatureHost, type LinkControl, nowMs } from '../core/index.ts'
 import { signRequest, verifyRequest } from './circuit-requests.ts'
 import { isRelayPeer } from './device.ts'
 import type { Traffic } from './traffic.ts'
 
-/** Maximum size of the forwarded records that one member has not acknowledged yet. Further records are dropped, and their sender resends them. */
-const PENDING_BYTES_MAX = MIB
-/** Each pending record counts this much more than its size, for the memory and the work that it takes. */
-const PENDING_OVERHEAD_BYTES = 512
+/** How often we try again to forward the records that are waiting for bandwidth or for acknowledgements. */
+const DRAIN_MS = 20
 
 export class RoomRelays {
   readonly #host: FeatureHost
@@ -24,10 +21,10 @@ export class RoomRelays {
   readonly #table: RelayTable
   /** The paths that we have added to links. `circuit` is the table's entry for which a path was opened. */
   readonly #paths = new Map<string, { circuit: object; end: ReturnType<LinkControl['openCircuit']> }>()
-  readonly #pendingBytes = new Map<string, number>()
   /** For each neighbour, the members that we last offered to reach. We forward to no others. */
   readonly #offered = new Map<string, readonly { readonly peer: string }[]>()
-  readonly #shares = new ForwardingShares()
+  readonly #queue = new ForwardingQueue<{ from: string; to: string; isRequest: boolean; bytes: Uint8Array }>()
+  #drainTimer: ReturnType<typeof setTimeout> | undefined
   /** The requests that we have verified in this tick. Each relay gets one signature check per member. */
   readonly #verified = new Set<string>()
   #forwardedBytes = 0
@@ -58,7 +55,7 @@ export class RoomRelays {
   receive(from: Endpoint, frame: RelayFrame): void {
     const sender = keyOf(from)
     if (frame.kind === 'relayOffer') this.#table.offered(sender, frame, nowMs())
-    else if (frame.kind === 'relayTo') void this.#forward(sender, frame)
+    else if (frame.kind === 'relayTo') this.#forward(sender, frame)
     else if (frame.isRequest) void this.#requested(sender, frame.peer, frame.bytes)
     else if (this.#table.circuits.get(frame.peer)?.relay !== sender) this.#host.dropped('stale')
     else this.#paths.get(frame.peer)?.end?.receive('relay', frame.bytes)
@@ -72,19 +69,22 @@ export class RoomRelays {
     else this.#table.requested(relay, peer, number)
   }
 
-  async #forward(from: string, { peer: to, isRequest, bytes }: Extract<RelayFrame, { kind: 'relayTo' }>) {
+  #forward(from: string, { peer: to, isRequest, bytes }: Extract<RelayFrame, { kind: 'relayTo' }>): void {
     if (!this.#offered.get(from)?.some(({ peer }) => peer === to)) return this.#host.dropped('unknown-peer')
-    const cost = bytes.length + PENDING_OVERHEAD_BYTES
-    const pending = () => this.#pendingBytes.get(to) ?? 0
-    if (pending() + cost > PENDING_BYTES_MAX || !this.#shares.take(from, cost, this.#settings, nowMs()))
-      return this.#host.dropped('over-window')
-    this.#pendingBytes.set(to, pending() + cost)
-    const frame = { kind: 'relayFrom', peer: from, isRequest, bytes } as const
-    if (await this.#traffic.send(endpointOf(to), frame, { forOthers: true }))
-      this.#forwardedBytes += bytes.length
-    else this.#shares.refused(from, nowMs())
-    if (pending() === cost) this.#pendingBytes.delete(to)
-    else this.#pendingBytes.set(to, pending() - cost)
+    if (!this.#queue.push({ from, to, isRequest, bytes })) this.#host.dropped('over-window')
+    if (this.#drainTimer === undefined) this.#drain()
+  }
+
+  #drain(): void {
+    const shift = () => this.#queue.shift((to) => this.#traffic.mayForward(to))
+    for (let next = shift(); next !== undefined; next = shift()) {
+      const frame = { ...next, kind: 'relayFrom', peer: next.from } as const
+      this.#forwardedBytes += frame.bytes.length
+      void this.#traffic
+        .send(endpointOf(frame.to), frame, { forOthers: true })
+        .then(() => this.#queue.settled(frame))
+    }
+    this.#drainTimer = this.#queue.waiting.length > 0 ? setTimeout(() => this.#drain(), DRAIN_MS) : undefined
   }
 
   #tick(): void {
@@ -93,7 +93,8 @@ export class RoomRelays {
     this.#table.tick(members, nowMs(), Math.random)
     this.#offer(this.#settings.relay === 'on' && isRelayPeer(this.#settings) ? members.keys() : [])
     for (const [peer, { circuit, end }] of this.#paths)
-      if (this.#table.circuits.get(peer) !== circuit && this.#paths.delete(peer)) end?.close()
+      if (this.#table.circuits.get(peer) !== circuit && this.#paths.delete(peer))
+        end?.close(members.get(peer)?.isCutOff)
     for (const [peer, circuit] of this.#table.circuits) {
       const send = (bytes: Uint8Array, isRequest = false) =>
         this.#traffic.sendNow(endpointOf(circuit.relay), { kind: 'relayTo', peer, isRequest, bytes })

@@ -16,6 +16,8 @@ import type { OverlaySendOptions } from './types.ts'
 
 /** The key under which the limits per peer apply to the frames that the edge forwards to a whole room. */
 const EDGE = 'edge/'
+/** The size of the largest record, together with the frame in which a relay forwards it. */
+const FORWARDED_BYTES_MAX = 66_000
 
 export class Traffic implements StreamShaper {
   readonly #host: FeatureHost
@@ -75,6 +77,14 @@ export class Traffic implements StreamShaper {
         forOthers,
       })
     })
+  }
+
+  /** Returns true if the forwarding limits allow a record to this peer now. It asks for the largest size, so that small records get no advantage. */
+  mayForward(peer: string): boolean {
+    // The machine must not recreate its state for a link that has ended. A record to such a peer is refused by `send`.
+    return (
+      !this.#host.links.of(endpointOf(peer)) || this.#machine.mayForward(peer, FORWARDED_BYTES_MAX, nowMs())
+    )
   }
 
   /** Sends a small control frame with the highest priority, bypassing all bandwidth limits. */

@@ -65,7 +65,8 @@ function checkArguments(name: string, options: TopicOptions<unknown>): void {
     throw new RangeError(
       `openTopic: invalid name ${JSON.stringify(name)}; use 1 to ${NAME_LENGTH_MAX} characters on one line, and do not start with 'waypost/'`,
     )
-  const { password, schema, gossip } = options
+  const { password, schema, gossip, compress = true } = options
+  if (typeof compress !== 'boolean') throw new TypeError('openTopic: compress must be a boolean')
   // Reject a password that is accidentally undefined, because the topic would otherwise be public.
   if ('password' in options && (typeof password !== 'string' || password === ''))
     throw new TypeError('openTopic: password must be a non-empty string; omit it for a public topic')

@@ -29,6 +29,8 @@ const SYNC_MAX_MS = 8_000
 const SYNC_RATE = { perSecond: 2, burst: LIFETIME_CHECKPOINTS }
 /** Answers also count by their size, so that tiny requests cannot use up our bandwidth or our budget at the edge. */
 const SYNC_BYTES_PER_MS = MIB / 1_000
+/** How long we wait for a batch after enough members have offered a checkpoint instead. Every member is asked within this time. */
+const SKIP_WAIT_MS = SYNC_MAX_MS + 4_000
 /** If a vertex has been ready for this many checkpoints, the others may lack it or a hostile proposer may be omitting it. */
 const OVERDUE_CHECKPOINTS = 4
 
@@ -93,6 +95,7 @@ export class DagMachine implements Machine<Input, Effect> {
   readonly #syncBuckets = new Map<string, number>()
   /** The members who have sent us a later checkpoint in place of the next batch. */
   readonly #skippers = new Set<string>()
+  #skipAtMs = NEVER
   #hasProposed = false
   #votingBeganAtMs = NEVER
   #turnsBeginAtMs = NEVER
@@ -141,7 +144,7 @@ export class DagMachine implements Machine<Input, Effect> {
       case 'sync':
         return this.#answer(input.from, input, nowMs)
       case 'checkpoint':
-        return this.#skipTo(input.checkpoint, input.from)
+        return this.#skipTo(input.checkpoint, input.from, nowMs)
       case 'asked':
       case 'decided': {
         const { id, proposer, value } = input.proposal
@@ -242,12 +245,19 @@ export class DagMachine implements Machine<Input, Effect> {
     return true
   }
 
-  /** Skipping loses `final` events and the outcomes of our own vertices, so we wait until an honest member must be among the senders. */
-  #skipTo(checkpoint: wire.Checkpoint, from: Peer): void {
+  /**
+   * Skipping loses `final` events and the outcomes of our own vertices, so we wait until an honest member must be among the senders. That
+   * member may merely have restarted, so the others then get time to supply the batch, unless they have all sent a checkpoint too.
+   */
+  #skipTo(checkpoint: wire.Checkpoint, from: Peer, nowMs: number): void {
     const decided = this.#decided.get(checkpoint.number)
     if (!decided || decided.checkpoint !== wire.digestOf(t.encode(wire.CHECKPOINT, checkpoint))) return
-    const { members, isOpening } = this.#context
-    if (this.#skippers.add(from.id).size <= hostileMax(members().length) && !isOpening()) return
+    const { members, peers, isOpening } = this.#context
+    if (this.#skippers.add(from.id).size > hostileMax(members().length)) {
+      const waitMs = peers().every(({ id }) => this.#skippers.has(id)) ? 0 : SKIP_WAIT_MS
+      this.#skipAtMs = Math.min(this.#skipAtMs, nowMs + waitMs)
+    }
+    if (nowMs < this.#skipAtMs && !isOpening()) return
     this.history.length = 0
     this.#advance(checkpoint)
     this.#effects.push({ kind: 'checkpoint', checkpoint })
@@ -258,6 +268,7 @@ export class DagMachine implements Machine<Input, Effect> {
     for (const number of this.#decided.keys()) if (number <= checkpoint.number) this.#decided.delete(number)
     this.#candidates.clear()
     this.#skippers.clear()
+    this.#skipAtMs = NEVER
     this.#beginTurns()
   }
 

@@ -12,6 +12,7 @@ import {
   verifyDecision,
 } from '../../client/agreement/index.ts'
 import { configure } from '../../client/connections/index.ts'
+import { hostOf } from '../../client/core/index.ts'
 import type { Room, Waypost } from '../../client/index.ts'
 import { Bandwidth } from '../../protocol/connections/bandwidth/machine.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -168,6 +169,29 @@ it('halts while over a third of the members are offline, and resumes when one re
   await openAgreement((await enter()).room)
   expect((await second).number).toBe(2)
   await expect.poll(() => agreement.error).toBeUndefined()
+})
+
+it('sends no vote from a tab that has lost the voting lock without noticing, and closes its handle', async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'waypost-agreement-'))
+  onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
+  const name = newRoom()
+  const [ada, bob] = [await openClient(edge.url), await openClient(edge.url, { identity: 'bob', directory })]
+  const agreement = await openAgreement(await ada.join(name), { members: [ada.id, bob.id] })
+  const stale = await openAgreement(await bob.join(name))
+  await stale.propose('first', 1)
+
+  // This is what another tab does when it takes over the voting.
+  const { storage } = hostOf(bob, 'agreement')
+  await storage.fence(`${agreement.id}/voting`, () => {})
+  const record = await storage.get(`${agreement.id}/record`)
+  const aborting = new AbortController()
+  const second = codeOf(agreement.propose('second', 2, { signal: aborting.signal }))
+  await expect.poll(() => stale.state, SLOWLY).toBe('closed')
+  expect(stale.error).toMatchObject({ code: 'closed', message: expect.stringContaining('released the lock') })
+  expect(record).toBeDefined()
+  expect(await storage.get(`${agreement.id}/record`)).toEqual(record)
+  aborting.abort()
+  expect(await second).toBe('aborted')
 })
 
 it('explains how to fix invalid calls, a room that does not have agreements enabled, and a full log', async () => {

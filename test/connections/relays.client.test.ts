@@ -107,6 +107,23 @@ it('members without a direct path talk through a third one while the edge is dow
   expect(relays.flatMap(({ received }) => received)).toEqual(['to everyone', 'to everyone'])
 })
 
+it('carries a large file through an honest relay at its rate, so that it drops nothing', {
+  tags: ['slow'],
+  timeout: 180_000,
+}, async () => {
+  const edge = await startEdge()
+  const [ada, bob] = [await member(edge, { webrtc: false }), await member(edge, { tcp: false })]
+  const relay = await member(edge)
+  await expect.poll(() => [ada, bob, relay].map(directLinks), patiently).toEqual([1, 1, 2])
+  await edge.kill()
+  await expect.poll(() => relaysOf(ada.waypost)[0]?.reputation, patiently).toBeGreaterThan(0.5)
+  const bytes = randomBytes(3_000_000)
+  const file = new Promise<File>((resolve) => bob.chat.on('file', (offer) => resolve(offer.accept())))
+  await ada.chat.sendFile(new Blob([bytes]), { to: bob.id })
+  expect(bytes.equals(await (await file).bytes())).toBe(true)
+  expect(reportOf(relay.waypost).drops['over-window']).toBeUndefined()
+})
+
 it("relays between a user's two devices on a closed edge, and bounds what it holds for a receiver", {
   tags: ['slow'],
 }, async () => {
@@ -181,6 +198,17 @@ it('ranks a hostile edge without reading or parsing all that it sends', async ()
   const [ranked] = await rankEdges([`http://127.0.0.1:${(hostile.address() as AddressInfo).port}`])
   expect(ranked).toMatchObject({ load: 0, reliability: 1 })
   expect(ranked?.bandwidthMbps).toBeGreaterThan(0)
+})
+
+it('says why it could not measure the bandwidth of an edge', async () => {
+  const server = createServer(({ url }, response) => {
+    response.writeHead(url === '/openapi.json' ? 503 : 200).end('{}')
+  }).listen(0, '127.0.0.1')
+  onTestFinished(() => void server.close().closeAllConnections())
+  await once(server, 'listening')
+  const [ranked] = await rankEdges([`http://127.0.0.1:${(server.address() as AddressInfo).port}`])
+  expect(ranked).toMatchObject({ bandwidthMbps: 0, reliability: 1 })
+  expect(String(ranked?.error)).toContain('/openapi.json answered with status 503')
 })
 
 it('ranks edges by what it measures, and puts a dead one last', { tags: ['slow'] }, async () => {

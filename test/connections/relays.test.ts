@@ -1,7 +1,7 @@
 // The choice of a relay among the members of a room, the reputation of relays, and what a relay agrees to forward.
 
 import { expect, it } from 'vitest'
-import { ForwardingShares } from '../../protocol/connections/bandwidth/forwarding-shares.ts'
+import { ForwardingQueue } from '../../protocol/connections/bandwidth/forwarding-queue.ts'
 import { encodeFrame, type RelayOffer, tryDecodeFrame } from '../../protocol/connections/frames.ts'
 import {
   RELAY_SILENCE_MS,
@@ -146,19 +146,42 @@ it('follows the newest request, and ignores the replay of an earlier or failed o
   expect(relayTo('a')).toBe('two')
 })
 
-it("halves a flooder's share of the forwarding limit while another sender is being refused", () => {
-  const [shares, settings] = [new ForwardingShares(), { ...DEFAULTS, peerForwardKbps: 800 }]
-  const floodKbps = (fromMs: number) => {
-    const times = Array.from({ length: 5_000 }, (_, ms) => fromMs + ms)
-    return (times.filter((ms) => shares.take('flooder', 1_000, settings, ms)).length * 8) / 5
-  }
-  floodKbps(0)
-  expect(floodKbps(5_000)).toBeCloseTo(800, -1)
-  shares.refused('victim', 10_000)
-  expect(floodKbps(10_000)).toBeCloseTo(400, -1)
-  expect(shares.take('victim', 64_000, settings, 15_000)).toBe(true)
-  floodKbps(15_000)
-  expect(floodKbps(20_000)).toBeCloseTo(800, -1)
+const record = (from: string, size: number, to = 'bob') => ({ from, to, bytes: new Uint8Array(size) })
+
+it.each([
+  [100, 60_000],
+  [60_000, 100],
+  [60_000, 60_000],
+])(
+  'shares a full buffer between a flood of %i-byte records and a sender of %i-byte ones',
+  (flooded, size) => {
+    const queue = new ForwardingQueue()
+    const [flood, honest] = [record('flooder', flooded), record('ada', size)]
+    const served = new Map([flood, honest].map(({ from }) => [from, 0]))
+    const total = () => [...served.values()].reduce((a, b) => a + b)
+    // The honest sender keeps two records waiting. If one of them were dropped, it would never be replaced.
+    while (queue.push(flood));
+    for (const each of [honest, honest]) queue.push(each)
+    while (total() < 2_000_000) {
+      while (queue.push(flood));
+      const next = queue.shift(() => true) as typeof flood
+      queue.settled(next)
+      served.set(next.from, (served.get(next.from) ?? 0) + next.bytes.length + 512)
+      if (next === honest) queue.push(honest)
+    }
+    expect((served.get('ada') ?? 0) / total()).toBeCloseTo(0.5, 1)
+  },
+)
+
+it('bounds what it holds for a receiver that acknowledges nothing, and keeps serving the others', () => {
+  const queue = new ForwardingQueue()
+  const [toBob, toCat] = [record('ada', 65_024), record('ada', 65_024, 'cat')]
+  const shift = () => queue.shift(() => true)
+  expect(Array.from({ length: 17 }, () => queue.push(toBob)).indexOf(false)).toBe(16)
+  expect([shift(), shift(), shift()].map((each) => each?.to)).toEqual(['bob', 'bob', undefined])
+  queue.push(toCat)
+  expect(queue.shift((to) => to !== 'cat')).toBeUndefined()
+  expect(shift()).toBe(toCat)
 })
 
 it('closes a circuit without blame when the edge is back, or when the peer has left', () => {

@@ -210,6 +210,22 @@ it.each([
   expect(world.decisions.length).toBeLessThan(12)
 })
 
+it('does not skip when a restarted member sides with a hostile one, while another still has the batch', () => {
+  const { world, ada, bob, cat, evil, give } = four()
+  const [own, withheld] = [world.append(ada), world.vertex(evil.id, 'note')]
+  for (const device of [bob, cat]) give(device, withheld)
+  world.run(100)
+  const { batch, checkpoint } = outcomeOf(FIRST_CHECKPOINT, [own, withheld], apply)
+  world.propose(evil.id, batch.summary)
+  while (bob.final.length === 0) world.run(10)
+  world.restart(bob)
+  for (let step = 0; step < 300; step++) {
+    for (const from of [evil, bob]) world.dispatch(ada, { kind: 'checkpoint', from, checkpoint })
+    world.run(100)
+  }
+  expect([ada.skips, ada.final]).toEqual([[], [own.id, withheld.id]])
+})
+
 it('does not skip to the checkpoint of a hostile member while honest ones have the batch', () => {
   const { world, ada, bob, cat, evil, give } = four()
   const [own, withheld] = [world.append(ada), world.vertex(evil.id, 'note')]
@@ -302,7 +318,7 @@ it('replays batches for a member that was briefly away, and sends a checkpoint o
     kind: 'checkpoint',
     checkpoint: { ...ada.machine.checkpoint, data: FIRST_CHECKPOINT.data },
   })
-  world.run(20_000)
+  world.run(30_000) // The hostile member stays silent, so the others' checkpoint is accepted only after a wait.
   expect([cat.skips, cat.data.size]).toEqual([[37], 37])
   expect([ada.machine.history.length, ada.machine.checkpoint.recent.length]).toEqual([32, 31])
 

@@ -79,7 +79,9 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
   }
   const check = async (c: EdgeContext, next: Next) => {
     const problem = problemOf(c.env)
-    if (problem !== undefined) return refuse(c, 500, 'misconfigured', problem)
+    // Clients show the text after the semicolon as the error's hint, in place of their advice to check the network.
+    if (problem !== undefined)
+      return refuse(c, 500, 'misconfigured', `${problem}; the edge's operator must fix this`)
     return (await firstRefusal(REQUEST_CHECKS, (each) => each(c))) ?? shedLoad(c, next)
   }
 

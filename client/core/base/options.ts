@@ -25,15 +25,16 @@ export function checkOptions(
     throw new TypeError(`${what}: signal must be an AbortSignal`)
 }
 
-/** Throws a TypeError that lists the known words, and suggests the one that shares the longest prefix with `word`. */
+/** Throws a TypeError that lists the known words, and suggests the one that shares the longest prefix with `word`, if any does. */
 export function refuseUnknown(problem: string, word: string, known: readonly string[]): never {
   const common = (other: string) => {
     let length = 0
     while (length < word.length && other[length] === word[length]) length++
     return length
   }
-  const [nearest, ...others] = [...known].sort((a, b) => common(b) - common(a))
-  throw new TypeError(`${problem} '${word}'. Did you mean '${nearest}'? Also known: ${others.join(', ')}`)
+  const [nearest = ''] = [...known].sort((a, b) => common(b) - common(a))
+  const guess = common(nearest) ? ` Did you mean '${nearest}'?` : ''
+  throw new TypeError(`${problem} '${word}'.${guess} Known: ${known.join(', ')}`)
 }
 
 export function checkDuration(what: string, ms: number | undefined, maxMs: number): void {

@@ -5,6 +5,7 @@ import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import type { Binding } from '../../../protocol/core/session/handshake/channel-binding.ts'
 import type { Hello } from '../../../protocol/core/session/handshake/initiator.ts'
 import type { Role } from '../../../protocol/core/session/handshake/session.ts'
+import type { RecordChannel } from '../../../protocol/core/session/records/record-layer.ts'
 
 export interface Path {
   readonly via: PathName
@@ -28,4 +29,15 @@ export function bothEnds<End>(role: Role, ours: End, theirs: End): { initiator: 
   return role === 'initiator'
     ? { initiator: ours, responder: theirs }
     : { initiator: theirs, responder: ours }
+}
+
+/** Each channel has its own keys and record numbers. A relay path has a single unordered channel, because rooms may drop frames. */
+const LANES: Readonly<Record<ChannelName, Omit<RecordChannel, 'path'>>> = {
+  control: { lane: 0, ordered: true },
+  bulk: { lane: 1, ordered: true },
+  gossip: { lane: 2, ordered: false },
+}
+
+export function channelOf({ via }: Path, path: number, name: ChannelName): RecordChannel {
+  return via === 'relay' ? { path, lane: 0, ordered: false } : { path, ...LANES[name] }
 }

@@ -183,6 +183,8 @@ export class Channels<From extends Contact> {
     handle?: ChannelHandle,
   ): RoomChannel<Message, Reply, From> {
     checkOptions('channel', options, ['schema', 'compress'])
+    const { schema, compress = false } = options
+    if (typeof compress !== 'boolean') throw new TypeError('channel: compress must be a boolean')
     if (typeof name !== 'string') throw new TypeError('channel: the name must be a string')
     if (name === '' || name.length > NAME_LENGTH_MAX)
       throw new RangeError(`channel: the name must have 1 to ${NAME_LENGTH_MAX} characters`)
@@ -192,7 +194,6 @@ export class Channels<From extends Contact> {
     if (chargedTo !== undefined) this.#hold(chargedTo, -CHANNEL_BYTES)
     this.#chargedTo.delete(name)
     const channel = this.#channel(name)
-    const { schema, compress } = options
     channel.compresses ||= compress
     if (schema !== undefined && !handle?.signal.aborted) {
       // A message is validated once for all handles. A handle may replace its own schema, since React components make one per render.

@@ -2,6 +2,7 @@
 // encrypted records, and the signals for a direct connection.
 
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { KIB } from '../../../protocol/core/base/units.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { RoomClientInput } from '../../../protocol/core/room/client/machine.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
@@ -13,6 +14,12 @@ import { type Relay, RelayPath } from './relay-path.ts'
 
 /** Forwards bytes to the circuit at the other end. Delivery is not guaranteed. */
 export type Forward = (as: 'relay' | 'signal', bytes: Uint8Array) => void
+
+/**
+ * Each lane has at most two full fragments in flight through a peer. The peer queues them until it has bandwidth, so the acknowledgements
+ * slow the sender down to the rate of that relay. A whole window would overflow its buffer, and delay everything else for seconds.
+ */
+const WINDOW_BYTES = 128 * KIB
 
 export class Circuit implements Relay {
   readonly name = 'waypost/circuit'
@@ -54,6 +61,7 @@ export class Circuit implements Relay {
     const isUnverified = links.all.get(connectionId)?.isUnverified ?? true
     this.#link = links.arrived(this, member, false)
     this.#link.isUnverified = isUnverified
+    this.#link.limitWindow(WINDOW_BYTES)
   }
 
   pathTo(): RelayPath {
@@ -79,8 +87,15 @@ export class Circuit implements Relay {
     this.#changed(this.#link)
   }
 
-  /** Closes the circuit. A direct connection that was made through it stays open. */
-  close(): void {
+  /**
+   * Closes the circuit. A direct connection that was made through it stays open.
+   *
+   * If the endpoint still `isCutOff`, the relay has failed. It may have cut a handshake short, and left the two ends with different keys. The link would need 7 s to discover
+   * that, and the next relay would be blamed for the delay. So the link starts a new handshake as soon as it has a path again.
+   */
+  close(isCutOff = false): void {
+    if (isCutOff && !this.#link.isDirectAlive) this.#link.secure.unanswered()
+    this.#link.limitWindow(Number.POSITIVE_INFINITY)
     if (!this.#link.isClosed) this.#links.departed(this, this.#link)
     if (this.#link.confirmedCircuit === this) this.#link.confirmedCircuit = undefined
     this.#changed(this.#link)

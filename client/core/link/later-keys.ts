@@ -6,7 +6,11 @@ import type { Session } from '../../../protocol/core/session/handshake/session.t
 import type { TaskResult } from '../../../protocol/core/session/key-exchange/machine.ts'
 import { KeyUpdater } from '../../../protocol/core/session/records/key-update.ts'
 import type { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
-import type { Path } from '../base/path.ts'
+import type { Time } from '../base/clock.ts'
+import { channelOf, type Path } from '../base/path.ts'
+
+export type RekeyRecord = readonly [type: Parameters<KeyUpdater['receive']>[0], body: Uint8Array]
+type AttachedPath = { path: Path; attached: { session: { layer: RecordLayer }; number: number } | undefined }
 
 /** Handles the messages of a handshake, or of adding a path to a session. */
 export interface Task {
@@ -16,13 +20,13 @@ export interface Task {
 }
 
 export class LaterKeys {
-  readonly rekeying: KeyUpdater
+  readonly #updater: KeyUpdater
   readonly #joins: PathJoiner
   readonly #role: Session['role']
 
   /** Takes ownership of the session's secrets, except for the record keys. */
   constructor(suite: Suite, layer: RecordLayer, session: Session, sinceMs: number) {
-    this.rekeying = new KeyUpdater(suite, layer, session, sinceMs)
+    this.#updater = new KeyUpdater(suite, layer, session, sinceMs)
     this.#joins = new PathJoiner(suite, session)
     this.#role = session.role
   }
@@ -55,8 +59,25 @@ export class LaterKeys {
     }
   }
 
+  /**
+   * Answers a record of a key update, or offers an update if one is due. What it sends stays in order with the link's data records. Resolves
+   * to the reason if it drops the record.
+   */
+  async rekey(state: AttachedPath, layer: RecordLayer, record: RekeyRecord | undefined, { nowMs }: Time) {
+    const updater = this.#updater
+    const answer = await (record ? updater.receive(...record, nowMs()) : updater.offerIfDue(nowMs()))
+    const { attached, path } = state
+    if (answer.kind === 'drop') return answer.reason
+    if (answer.kind !== 'send' || attached?.session.layer !== layer) return undefined
+    const channel = channelOf(path, attached.number, 'control')
+    // Sealing fails only if the session has ended, and then the record is no longer needed.
+    const sealed = await layer.seal(channel, answer.type, answer.body, nowMs()).catch(() => undefined)
+    if (sealed !== undefined && state.attached === attached) path.send('control', sealed)
+    return undefined
+  }
+
   close(): void {
-    this.rekeying.close()
+    this.#updater.close()
     this.#joins.close()
   }
 }

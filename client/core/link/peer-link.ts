@@ -374,6 +374,11 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.wake()
   }
 
+  /** See `LinkMachine.windowBytesMax`. */
+  limitWindow(bytes: number): void {
+    this.#link.windowBytesMax = bytes
+  }
+
   /** Sends whatever is due, and recomputes the link's timer. */
   wake(): void {
     this.#runner.dispatch({ kind: 'wake' })
@@ -441,8 +446,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
       case 'pathChanged':
         return this.#listener.pathChanged(this)
       case 'unanswered':
-        this.confirmedCircuit?.unanswered()
-        return this.secure.unanswered()
+        // A circuit is about to be replaced, which would interrupt a handshake on it. It renews the keys when it closes.
+        return (this.confirmedCircuit ?? this.secure).unanswered()
       case 'directSilent':
         // If we have lost our network, the sockets of our rooms are dead too, although that may not have been detected yet.
         for (const room of this.#rooms.keys()) room.dispatch({ kind: 'suspected' })

@@ -20,16 +20,16 @@ import {
   type KeyExchangeInput,
   KeyExchangeMachine,
 } from '../../../protocol/core/session/key-exchange/machine.ts'
-import type { KeyUpdater, RekeyAnswer } from '../../../protocol/core/session/records/key-update.ts'
-import { RECORD_FRONT_BYTES, type RecordType } from '../../../protocol/core/session/records/layout.ts'
+import { RECORD_FRONT_BYTES } from '../../../protocol/core/session/records/layout.ts'
 import type { OpenedRecord } from '../../../protocol/core/session/records/receiver.ts'
 import type { RecordChannel, RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 import { type RecordSink, RecordWriter } from '../../../protocol/core/session/records/record-writer.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import { type Alarm, REAL_TIME, type Time } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
-import type { Path } from '../base/path.ts'
+import { channelOf, type Path } from '../base/path.ts'
 import { type HandshakeOptions, HandshakeTasks, type LiveSession } from './handshake-tasks.ts'
+import type { RekeyRecord } from './later-keys.ts'
 
 export interface SecureLinkOptions extends HandshakeOptions {
   /** True on exactly one side, whose handshake wins if both sides start one at the same time. */
@@ -46,12 +46,6 @@ export interface SecureLinkListener {
   dropped(reason: DropReason | 'stale' | 'over-window'): void
 }
 
-/** Each channel has its own keys and record numbers. A relay path has a single unordered channel, because rooms may drop frames. */
-const LANES: Readonly<Record<ChannelName, Omit<RecordChannel, 'path'>>> = {
-  control: { lane: 0, ordered: true },
-  bulk: { lane: 1, ordered: true },
-  gossip: { lane: 2, ordered: false },
-}
 /** A record of datagrams must fit into one packet, because losing any of its packets would lose all of its datagrams. */
 const GOSSIP_BODY_BYTES_MAX = 1_100
 /** The first byte ('W') of every handshake message. Records never start with this byte. */
@@ -247,32 +241,13 @@ export class SecureLink {
     if (session === undefined || nowMs - this.#offeredAtMs < REKEY_AGAIN_MS) return
     if (nowMs - session.sinceMs < REKEY_MS && session.layer.bytes < REKEY_BYTES) return
     this.#offeredAtMs = nowMs
-    this.#rekey(state, session, (rekeying) => rekeying.offerIfDue(nowMs))
+    this.#rekey(state, session)
   }
 
   /** Sends the next message of a key update. If that fails, for example because the code did not load, we retry when we next send data. */
-  #rekey(state: PathState, session: LiveSession, next: (rekeying: KeyUpdater) => Promise<RekeyAnswer>): void {
-    const exchange = async () => {
-      const answer = await next((await session.later()).rekeying)
-      if (answer.kind === 'drop') this.#listener.dropped(answer.reason)
-      if (answer.kind === 'send') await this.#sendRecord(state, session, answer.type, answer.body)
-    }
-    exchange().catch(() => this.#listener.dropped('stale'))
-  }
-
-  /** Sends a control record, in order with the link's data records. */
-  async #sendRecord(
-    state: PathState,
-    session: LiveSession,
-    type: RecordType,
-    body: Uint8Array,
-  ): Promise<void> {
-    const { attached, path } = state
-    if (attached?.session !== session) return
-    const channel = channelOf(path, attached.number, 'control')
-    // Sealing fails only if the session has ended, and then the record is no longer needed.
-    const record = await session.layer.seal(channel, type, body, this.#time.nowMs()).catch(() => undefined)
-    if (record !== undefined && state.attached === attached) path.send('control', record)
+  #rekey(state: PathState, session: LiveSession, received?: RekeyRecord): void {
+    const exchange = session.later().then((keys) => keys.rekey(state, session.layer, received, this.#time))
+    void exchange.catch(() => 'stale' as const).then((reason) => reason && this.#listener.dropped(reason))
   }
 
   // ---- decrypting ---------------------------------------------------------------------------------------------------
@@ -322,10 +297,7 @@ export class SecureLink {
     const isFirst = state.receivedOn.size === 0
     state.receivedOn.add(channel)
     if (isFirst) this.#runner.dispatch({ kind: 'received', session: session.id, path: state.id })
-    if (type !== 'data') {
-      const copy = body.slice()
-      return this.#rekey(state, session, (rekeying) => rekeying.receive(type, copy, this.#time.nowMs()))
-    }
+    if (type !== 'data') return this.#rekey(state, session, [type, body.slice()])
     if (body.length === 0) return
     try {
       for (const frame of framesOf(body)) this.#listener.frame(state.path.via, frame)
@@ -353,10 +325,6 @@ export class SecureLink {
     this.#heldBytes = 0
     for (const { path, channel, bytes } of held) this.receive(path, channel, bytes)
   }
-}
-
-function channelOf({ via }: Path, path: number, name: ChannelName): RecordChannel {
-  return via === 'relay' ? { path, lane: 0, ordered: false } : { path, ...LANES[name] }
 }
 
 /** Copies a handshake message, because the path takes ownership of the bytes and the message may have to be resent. */

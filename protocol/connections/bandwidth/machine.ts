@@ -320,7 +320,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     const { batchMs, isSlow } = this.policy(peer, this.#nowMs)
     const isUrgent = priority === 'critical' || priority === 'high'
     const isFull = this.#delayed.length + this.#shares.length >= WAITING_MESSAGES_MAX
-    if (isFull || (forOthers && ((isSlow && !isUrgent) || !this.#mayForward(state, bytes))))
+    if (isFull || (forOthers && ((isSlow && !isUrgent) || !this.mayForward(peer, bytes, this.#nowMs, true))))
       return void this.#effects.push({ kind: 'grant', ticket, bytes: 0 })
     const atMs = state.upload.reserve(bytes, peerUploadKbps, burstMs, this.#nowMs)
     if (priority === 'critical') return this.#delay(request, atMs)
@@ -339,18 +339,17 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     this.#delay(request, Math.max(atMs, countedAtMs ?? 0))
   }
 
-  /**
-   * Charges forwarded bytes to both the total and the per-peer bucket. Returns false, and charges nothing, if either bucket has too few
-   * tokens.
-   */
-  #mayForward(state: PeerState, bytes: number): boolean {
+  /** Returns true if both the total and the per-peer bucket have room for these forwarded bytes. If so, `isCharged` takes them from both. */
+  mayForward(peer: string, bytes: number, nowMs: number, isCharged = false): boolean {
     const { forwardKbps, peerForwardKbps, burstMs } = this.#config.settings
+    this.#nowMs = nowMs
     this.#adapt()
     const buckets = [
       [this.#forwarded, forwardKbps],
-      [state.forwarded, peerForwardKbps * this.#forwardFactor],
+      [this.#state(peer).forwarded, peerForwardKbps * this.#forwardFactor],
     ] as const
     if (buckets.some(([bucket, kbps]) => bucket.readyAtMs(bytes, kbps, burstMs) > this.#nowMs)) return false
+    if (!isCharged) return true
     for (const [bucket, kbps] of buckets) bucket.take(bytes, kbps, this.#nowMs)
     this.#forwardedBytes += bytes
     return true

@@ -143,6 +143,8 @@ interface Receiving {
 }
 
 export class LinkMachine implements Machine<LinkInput, LinkEffect> {
+  /** Limits each lane's unacknowledged bytes further than the receiver's window does. The host lowers it for a relay with small buffers. */
+  windowBytesMax = Number.POSITIVE_INFINITY
   readonly #epoch: number
   readonly #needsVerdicts: boolean
   /**
@@ -302,14 +304,14 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   #pump(sending: SendingLane, nowMs: number): void {
     const path = sending.lane === 'streams' && this.#direct?.keepsStreams(nowMs) ? 'webrtc' : this.#path
-    const moved = sending.moveTo(this.#epoch, path, nowMs)
+    const moved = sending.moveTo(this.#epoch, path, this.windowBytesMax, nowMs)
     if (path === undefined) return
     this.#transmitAll(path, moved, nowMs)
     const roundTripMs = this.roundTripMs(path) ?? RESEND_MIN_MS
-    this.#transmitAll(path, sending.resend(this.#epoch, path, roundTripMs, nowMs), nowMs)
+    this.#transmitAll(path, sending.resend(this.#epoch, path, roundTripMs, this.windowBytesMax, nowMs), nowMs)
     if (sending.takeUnanswered() && path === 'relay') this.#emit({ kind: 'unanswered' })
     for (;;) {
-      const frame = sending.next(this.#epoch, path, nowMs)
+      const frame = sending.next(this.#epoch, path, this.windowBytesMax, nowMs)
       if (frame === undefined) return
       this.#transmitAll(path, [frame], nowMs)
       if (this.#relayUp && this.#direct)

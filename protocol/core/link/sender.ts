@@ -55,6 +55,11 @@ interface Recovery {
 
 /** Number of fragments that are resent after a timeout. It is small so as not to overload a bad path. */
 const RESEND_FRAGMENTS = 8
+/**
+ * A lane is unanswered once its timeouts add up to this without any progress. From the shortest timeout, that takes four of them, or 7.5 s.
+ * A single timeout is never enough, because nothing has been resent during it.
+ */
+const UNANSWERED_MS = 7_000
 
 export interface Settled {
   readonly message: Message
@@ -81,7 +86,8 @@ export class SendingLane {
   #resendMs = RESEND_MIN_MS
   #resendAtMs: number | undefined
   #recovery: Recovery | undefined
-  #unanswered = false
+  /** The sum of the timeouts that have expired since the last progress. */
+  #waitedMs = 0
   /** The earliest deadline of any message. It can be too early, because it is not updated when a message is acknowledged. */
   #soonestMs = Number.POSITIVE_INFINITY
 
@@ -106,11 +112,14 @@ export class SendingLane {
     return this.#resendAtMs
   }
 
-  /** Returns true if, since the last call, a retransmission was needed and the timeout had grown to its maximum. */
+  /**
+   * Returns true if the lane has made no progress for a long time, and then starts counting again. A long timeout alone is not enough,
+   * because the timeout also grows on a path that is merely slow or lossy.
+   */
   takeUnanswered(): boolean {
-    const unanswered = this.#unanswered
-    this.#unanswered = false
-    return unanswered
+    if (this.#waitedMs < UNANSWERED_MS) return false
+    this.#waitedMs = 0
+    return true
   }
 
   push(message: Message): void {
@@ -122,12 +131,12 @@ export class SendingLane {
    * Returns the next fragment that fits into the window. If nothing is in flight, one fragment is always allowed, as a
    * probe for whether the window has reopened.
    */
-  next(epoch: number, via: PathName, nowMs: number): LinkDataFrame | undefined {
+  next(epoch: number, via: PathName, bytesMax: number, nowMs: number): LinkDataFrame | undefined {
     const message = this.#waiting.first()
     if (message === undefined) return undefined
     const bytes = message.data.subarray(message.cut, message.cut + FRAGMENT_BYTES_MAX)
     const cost = this.#bytesInFlight + bytes.length + (this.inFlight.length + 1) * LINK_OVERHEAD_BYTES
-    if (this.inFlight.length > 0 && cost > this.#windowBytes) return undefined
+    if (this.inFlight.length > 0 && cost > Math.min(this.#windowBytes, bytesMax)) return undefined
     if (message.gate?.(bytes.length) === false) return undefined
     const first = message.cut === 0
     message.cut += bytes.length
@@ -162,36 +171,43 @@ export class SendingLane {
   }
 
   /** Returns the fragments to resend now, after a timeout or during loss recovery. */
-  resend(epoch: number, via: PathName, roundTripMs: number, nowMs: number): LinkDataFrame[] {
+  resend(epoch: number, via: PathName, roundTripMs: number, bytesMax: number, nowMs: number) {
     if (this.#resendAtMs !== undefined && nowMs >= this.#resendAtMs) {
+      this.#waitedMs += Math.min(this.#timeoutMs, UNANSWERED_MS - 1)
       this.#resendMs = Math.min(RESEND_MAX_MS, Math.max(this.#resendMs * 2, roundTripMs * 2))
       this.#resendAtMs = nowMs + this.#timeoutMs
       this.#recovery = { sentTo: this.base, fragments: RESEND_FRAGMENTS, due: true }
-      this.#unanswered = this.#resendMs === RESEND_MAX_MS
     }
     const recovery = this.#recovery
     if (recovery?.due !== true) return []
     recovery.due = false
     const frames: LinkDataFrame[] = []
-    for (let i = recovery.sentTo - this.base; frames.length < recovery.fragments; i++) {
+    for (let i = recovery.sentTo - this.base, bytes = 0; frames.length < recovery.fragments; i++) {
       const fragment = this.inFlight.at(i)
-      if (fragment === undefined) break
+      bytes += fragment?.bytes.length ?? 0
+      if (fragment === undefined || bytes > bytesMax) break
       frames.push(this.again(fragment, epoch, via, nowMs))
     }
     recovery.sentTo += frames.length
+    // In a small window, each acknowledgement ends exactly at `sentTo`, so recovery would go on and send every new fragment twice.
+    if (bytesMax < LINK_WINDOW_BYTES && recovery.sentTo === this.#nextSeq) this.#recovery = undefined
     return frames
   }
 
-  /** Switches to a path. If the path has changed, returns all unacknowledged fragments for resending. */
-  moveTo(epoch: number, via: PathName | undefined, nowMs: number): LinkDataFrame[] {
+  /** Switches to a path. If the path has changed, returns all unacknowledged fragments for resending, unless they exceed `bytesMax`. */
+  moveTo(epoch: number, via: PathName | undefined, bytesMax: number, nowMs: number): LinkDataFrame[] {
     if (via && via === this.#via) return []
     this.#via = via
+    this.#waitedMs = 0
     this.#recovery = undefined
     this.#resendAtMs = undefined
     if (via === undefined || this.inFlight.length === 0) return []
     this.#resendMs = RESEND_MIN_MS
     this.#resendAtMs = nowMs + this.#timeoutMs
-    return [...this.inFlight].map((fragment) => this.again(fragment, epoch, via, nowMs))
+    if (this.#bytesInFlight <= bytesMax)
+      return [...this.inFlight].map((fragment) => this.again(fragment, epoch, via, nowMs))
+    this.#resendAtMs = nowMs // Loss recovery resends them in batches instead, starting now.
+    return []
   }
 
   /**
@@ -203,6 +219,7 @@ export class SendingLane {
     this.#waiting.clear()
     this.inFlight.clear()
     this.#bytesInFlight = 0
+    this.#waitedMs = 0
     this.#resendMs = RESEND_MIN_MS
     this.#resendAtMs = undefined
     this.#recovery = undefined
@@ -249,6 +266,7 @@ export class SendingLane {
   }
 
   #progressed(next: number, nowMs: number): void {
+    this.#waitedMs = 0
     this.#resendAtMs = this.inFlight.length > 0 ? nowMs + this.#timeoutMs : undefined
     const recovery = this.#recovery
     if (recovery === undefined || next < recovery.sentTo) return

@@ -93,6 +93,7 @@ describe('a message', () => {
     await expect(chat.send({ onClick: () => 1 })).rejects.toThrow('message.onClick is a function')
     await expect(chat.send('x', { priority: loosely('fast') })).rejects.toThrow(/'fast'/)
     await expect(chat.send('x', loosely({ prioritty: 'high' }))).rejects.toThrow("Did you mean 'priority'?")
+    await expect(chat.send('x', loosely({ confirmations: 2 }))).rejects.toThrow("'confirmations'. Known: ")
     await expect(chat.send('x', { timeoutMs: -1 })).rejects.toThrow(/timeoutMs/)
     expect(() =>
       chat.on(
@@ -101,6 +102,7 @@ describe('a message', () => {
       ),
     ).toThrow("Did you mean 'message'?")
     expect(() => ada.channel('')).toThrow(RangeError)
+    expect(() => ada.channel('chat', { compress: loosely('no') })).toThrow('compress must be a boolean')
     expect(() => ada.channel('waypost/presence-key')).toThrow(/reserved/)
   })
 

@@ -308,3 +308,55 @@ describe('with many queued messages', () => {
     expect(Math.min(costOfEach(20_000), costOfEach(20_000))).toBeLessThan(5 * little)
   })
 })
+
+describe('a relay with little capacity', () => {
+  it('is not reported as unanswered while it drops some fragments and delivers others', () => {
+    const world = new World()
+    let freeAtMs = 0
+    // This relay passes 5 Mbit/s with bursts of a second, and drops the rest.
+    world.passes = (_, frame) => {
+      if (frame.kind !== 'linkData') return true
+      if (freeAtMs > world.nowMs + 1_000) return false
+      freeAtMs = Math.max(freeAtMs, world.nowMs) + frame.fragment.length / 625
+      return true
+    }
+    world.opens('relay')
+    world.sends(world.a, 'large', { bytes: 10 * MIB })
+    world.after(290_000)
+    expect([world.b.texts('control'), world.a.unanswered]).toEqual([['large'], 0])
+  })
+
+  it('is reported after 7.5 s without progress, and no sooner if round trips were slow', () => {
+    for (const delayMs of [20, 1_100]) {
+      const world = new World()
+      world.weather.relay = { ...FAIR, delayMs }
+      world.opens('relay')
+      for (const text of ['one', 'two', 'three', 'four']) {
+        world.sends(world.a, text)
+        world.after(3_000)
+      }
+      world.passes = () => false
+      world.sends(world.a, 'lost')
+      world.after(7_400)
+      expect(world.a.unanswered).toBe(0)
+      world.after(delayMs === 20 ? 200 : 8_000)
+      expect(world.a.unanswered).toBe(1)
+    }
+  })
+
+  it('gets no more than the reduced window, even if more was in flight on the previous path', () => {
+    const world = new World()
+    world.opens('relay')
+    world.sends(world.a, 'large', { bytes: 4 * MIB })
+    world.breaks('relay')
+    const before = dataFrames(world)
+    world.a.machine.windowBytesMax = 2 * (FRAGMENT_BYTES_MAX + LINK_OVERHEAD_BYTES)
+    world.opens('relay')
+    for (let roundTrips = 1; roundTrips <= 25; roundTrips++) {
+      expect(dataFrames(world) - before).toBeLessThanOrEqual(2 * roundTrips)
+      world.after(2 * FAIR.delayMs)
+    }
+    world.after(5_000)
+    expect([world.b.texts('control'), world.b.drops]).toEqual([['large'], []])
+  })
+})

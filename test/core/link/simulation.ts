@@ -46,6 +46,8 @@ export class Side {
   readonly inputs: LinkInput[] = []
   readonly drops: DropReason[] = []
   readonly direct: string[] = []
+  /** How often the link has reported that the peer does not answer. */
+  unanswered = 0
   /**
    * The messages that the application has not consumed yet. It is undefined if the application consumes each one
    * immediately.
@@ -203,6 +205,9 @@ export class World {
       case 'directSilent':
       case 'directResponsive':
         side.direct.push(effect.kind)
+        return
+      case 'unanswered':
+        side.unanswered++
         return
       case 'drop':
         side.drops.push(effect.reason)

@@ -302,3 +302,22 @@ describe('an impostor', () => {
     expect(await two.talk()).toBe(true)
   })
 })
+
+describe('a relay that drops the last handshake message, and is then replaced', () => {
+  // A circuit is given up after 8 s, so a delay of 7 s leaves the next relay almost no time. That is why `Circuit.close` renews the keys.
+  it.each([
+    [7, 'keeps its keys', false],
+    [0, 'renews its keys', true],
+  ])('delays the next relay by %i s if the link %s', async (seconds, _, renews) => {
+    await met()
+    two.carrier = (carried) => (carried.kind === 'm3' ? [] : [carried])
+    two.b.link.unanswered()
+    await two.after(100)
+    if (renews) two.b.link.unanswered()
+    two.carrier = (carried) => [carried]
+    two.room()
+    let waited = 0
+    for (await two.after(100); waited < 10 && !(await two.talk()); waited++) await two.after(1_000)
+    expect(waited).toBe(seconds)
+  })
+})

@@ -54,6 +54,7 @@ describe('an edge with invalid settings', () => {
       expect([status, code]).toEqual([500, 'misconfigured'])
       expect(message).toContain(name)
       expect(message).not.toContain('hunter2')
+      expect(message).toMatch(/; the edge's operator must fix this$/)
     })
   })
 

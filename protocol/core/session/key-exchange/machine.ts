@@ -44,6 +44,12 @@ export const SESSION_LIFE_MS = 24 * 3_600_000
  */
 const PATH_JOIN_WAIT_MS = 3_000
 
+/**
+ * Unanswered messages cause at most one handshake in this time. An overloaded peer looks like one that has lost its keys, and each handshake
+ * adds to its load, because all paths are joined again and all unacknowledged data is resent.
+ */
+const RENEWAL_PAUSE_MS = 30_000
+
 interface KeyExchangeConfig {
   /** True on exactly one side, which wins the tie-break: when both peers dial at once, that side's handshake continues. */
   readonly wins: boolean
@@ -374,6 +380,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   #isStale = false
   /** When to start a handshake if the peer has not joined a path by then. */
   #strandedAtMs: number | undefined
+  #renewableAtMs = 0
   #tasks = 0
   #effects: KeyExchangeEffect[] = []
 
@@ -426,8 +433,10 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
         return this.#paths.giveUp(path)
       }
       case 'unanswered':
-        if (this.#session !== undefined) this.#startOver()
-        return
+        // Until a record of our last handshake has arrived, the peer may really lack its keys.
+        if (this.#session === undefined || (nowMs < this.#renewableAtMs && !this.#finished)) return
+        this.#renewableAtMs = nowMs + RENEWAL_PAUSE_MS
+        return this.#startOver()
       case 'wake':
         return this.#wake(nowMs)
     }

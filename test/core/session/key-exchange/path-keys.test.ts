@@ -121,6 +121,20 @@ describe('session renewal', () => {
     expect(new Script().give({ kind: 'unanswered' })).toEqual([])
   })
 
+  it('a slow peer causes at most one renewal in 30 s, unless the new session has never worked', () => {
+    const script = Script.with('responder')
+    script.give({ kind: 'unanswered' })
+    script.established(2, 'initiator', 'm3')
+    script.after(8_000)
+    expect(script.give({ kind: 'unanswered' })).toEqual(['dial 3 on 1'])
+    script.established(3, 'initiator', 'm3')
+    script.give({ kind: 'received', session: 3, path: 1 })
+    script.after(29_000)
+    expect(script.give({ kind: 'unanswered' })).toEqual([])
+    script.after(1_000)
+    expect(script.give({ kind: 'unanswered' })).toEqual(['dial 4 on 1'])
+  })
+
   it('a responder with messages to send renews the session if no join arrives for three seconds', () => {
     const script = Script.with('responder')
     script.down(1)
