@@ -56,12 +56,8 @@ async function measure(url: string, network: string) {
   // An edge publishes no load, but it demands more proof of work as it gets busier.
   const load = Math.min(1, Math.max(0, answers[0]?.difficulty ?? 0) / PROOF_OF_WORK_BITS_MAX)
   const facts = { latencyMs, bandwidthMbps, load, reliability: answers.length / SAMPLES }
-  return {
-    url,
-    ...facts,
-    score: answers.length === 0 ? 0 : relayScore(facts, undefined),
-    error: errors.pop(),
-  }
+  const score = answers.length === 0 ? 0 : relayScore(facts, undefined)
+  return { url, ...facts, score, error: errors.pop() }
 }
 
 /**

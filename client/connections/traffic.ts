@@ -82,9 +82,8 @@ export class Traffic implements StreamShaper {
   /** Returns true if the forwarding limits allow a record to this peer now. It asks for the largest size, so that small records get no advantage. */
   mayForward(peer: string): boolean {
     // The machine must not recreate its state for a link that has ended. A record to such a peer is refused by `send`.
-    return (
-      !this.#host.links.of(endpointOf(peer)) || this.#machine.mayForward(peer, FORWARDED_BYTES_MAX, nowMs())
-    )
+    if (this.#host.links.of(endpointOf(peer)) === undefined) return true
+    return this.#machine.mayForward(peer, FORWARDED_BYTES_MAX, nowMs())
   }
 
   /** Sends a small control frame with the highest priority, bypassing all bandwidth limits. */

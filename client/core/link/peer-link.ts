@@ -409,7 +409,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       direct:
         this.#negotiation?.status ?? (off === undefined ? { state: 'idle' } : { state: 'off', reason: off }),
       roundTripMs: { direct: link.roundTripMs('webrtc'), relay: link.roundTripMs('relay') },
-      ...link.directQuality,
+      ...this.#negotiation?.health.quality,
       ...this.meter?.read(),
       waitingMessages: link.waitingMessages,
       unacknowledgedBytes: link.bytesInFlight,

@@ -23,6 +23,15 @@ export interface DirectOptions extends IceSource {
   extensions(): DirectExtensions
 }
 
+type Parts = Pick<DirectOptions, 'edges' | 'notDirect'> & { readonly iceServers: DirectOptions['custom'] }
+type Client = { readonly features: { readonly extensions: DirectExtensions } | undefined }
+
+/** Creates the direct connections of a client. */
+export function connectionsOf(parts: Parts, links: DirectOptions['links'], blocked: Set<string>, of: Client) {
+  const extensions = () => of.features?.extensions ?? {}
+  return new DirectConnections({ ...parts, custom: parts.iceServers, links, blocked, extensions })
+}
+
 export class DirectConnections {
   readonly #options: DirectOptions
   readonly #servers: IceServers

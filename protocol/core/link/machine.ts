@@ -196,11 +196,6 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     return path === 'webrtc' ? this.#direct?.roundTripMs : this.#relayRoundTripMs
   }
 
-  /** The jitter of the direct path, and the fraction of its pings that went unanswered. */
-  get directQuality(): { readonly jitterMs: number | undefined; readonly loss: number | undefined } {
-    return { jitterMs: this.#direct?.jitterMs, loss: this.#direct?.loss }
-  }
-
   get waitingMessages(): number {
     return LANES.reduce((sum, lane) => sum + this.#sending[lane].waitingMessages, 0)
   }

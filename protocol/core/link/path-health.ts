@@ -111,14 +111,9 @@ export class PathHealth {
     return this.#roundTripMs
   }
 
-  /** The smoothed variation of the round-trip time. */
-  get jitterMs(): number | undefined {
-    return this.#roundTripMs === undefined ? undefined : this.#jitterMs
-  }
-
-  /** The fraction of recent pings that were not answered before the next one was sent. */
-  get loss(): number | undefined {
-    return this.#roundTripMs === undefined ? undefined : this.#loss
+  /** The smoothed variation of the round-trip time, and the fraction of recent pings that were not answered before the next one was sent. */
+  get quality(): { readonly jitterMs?: number; readonly loss?: number } {
+    return this.#roundTripMs === undefined ? {} : { jitterMs: this.#jitterMs, loss: this.#loss }
   }
 
   opened(nowMs: number): void {

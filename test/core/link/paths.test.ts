@@ -98,13 +98,13 @@ describe('a direct path', () => {
     world.opens('webrtc')
     world.after(30_000)
     expect(world.a.machine.roundTripMs('webrtc')).toBeGreaterThan(0)
-    expect(world.a.machine.directQuality).toEqual({ jitterMs: 0, loss: 0 })
+    expect(world.a.health?.quality).toEqual({ jitterMs: 0, loss: 0 })
     world.passes = (from, frame) => from === world.b || frame.kind !== 'linkPing'
     world.after(10_000)
-    expect(world.a.machine.directQuality.loss).toBeGreaterThan(0.3)
+    expect(world.a.health?.quality.loss).toBeGreaterThan(0.3)
     world.passes = () => true
     world.after(60_000)
-    expect(world.a.machine.directQuality.loss).toBeLessThan(0.1)
+    expect(world.a.health?.quality.loss).toBeLessThan(0.1)
   })
 
   it('is also abandoned if it works in only one direction', () => {

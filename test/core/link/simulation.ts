@@ -38,6 +38,7 @@ export interface Upper {
 
 export class Side {
   machine: LinkMachine
+  health: PathHealth | undefined
   readonly delivered: Delivered[] = []
   readonly datagrams: string[] = []
   readonly outcomes = new Map<number, string>()
@@ -109,13 +110,13 @@ export class World {
   opens(path: PathName): void {
     if (this.up[path]) return
     this.up[path] = true
-    for (const side of [this.a, this.b])
-      this.give(
-        side,
-        path === 'relay'
-          ? { kind: 'pathUp', path }
-          : { kind: 'pathUp', path, health: new PathHealth(() => this.cents, this.settings) },
-      )
+    for (const side of [this.a, this.b]) {
+      if (path === 'relay') this.give(side, { kind: 'pathUp', path })
+      else {
+        side.health = new PathHealth(() => this.cents, this.settings)
+        this.give(side, { kind: 'pathUp', path, health: side.health })
+      }
+    }
   }
 
   /** Closes the path and discards the frames that are in flight on it. */
