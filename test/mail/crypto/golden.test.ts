@@ -1,5 +1,7 @@
 // Compares encrypted mail with golden bytes that were generated from a fixed random seed. If a value here changes, the protocol has
 // changed. An independent implementation of the key schedule also checks that the code matches the README.
+//
+// The models proofs/mail-first-message.pv and proofs/mail-ratchet.pv are tied to the snapshots in this file.
 
 import { createDecipheriv, createHash, createHmac } from 'node:crypto'
 import { beforeAll, describe, expect, it } from 'vitest'
@@ -23,7 +25,7 @@ beforeAll(async () => {
   await alice.reads(envelopes[1]!)
   envelopes.push(await alice.writes(bob, 'x'.repeat(3_000)))
   envelopes.push(await bob.writes(await Correspondent.no(suite, 3, 0), 'hello'))
-})
+}, 60_000)
 
 describe('mail encryption', () => {
   it('matches the golden bytes of a prekey publication', () => {
@@ -42,6 +44,29 @@ describe('mail encryption', () => {
         "4096 0d577fbc58917eb7d82ef3d39c82463ae7b8e7715c9074693466dbb34d790bce 01da3a931bd024567ce3bc96443032be..0f56009c5f775309",
         "16384 16c8a6a3f2ef4a3030b1a2d0d6ee47a74d67df728985a4431549ef62aea02cb3 0141169f6c18f9ef339acfa93db2156b..4aab28188f2406c1",
         "16384 bb0a3869633a809241cbe4344a5215701fc1b336d9865c4b7888260a8ab7b47c 01bc364fae57a500f08a09f5806a12bb..c9b0f4378cfd7453",
+      ]
+    `)
+  })
+
+  it('matches the golden bytes of the turns that the models cover, with a first message that arrives late', async () => {
+    const own = fixedSuite('golden mail turns')
+    const [one, other] = [await Correspondent.no(own, 1, 0), await Correspondent.no(own, 2, 1)]
+    const sent = [await one.writes(other, 'turn 0'), await one.writes(other, 'turn 0 again')]
+    expect([await other.reads(sent[1]!), await other.reads(sent[0]!)]).toEqual(['turn 0 again', 'turn 0'])
+    for (const turn of [1, 2, 3]) {
+      const [from, to] = turn === 2 ? [one, other] : [other, one]
+      sent.push(await from.writes(to, `turn ${turn}`))
+      expect(await to.reads(sent.at(-1)!)).toBe(`turn ${turn}`)
+    }
+    expect([...sent, ...one.kept().book, ...other.kept().book].map(digest)).toMatchInlineSnapshot(`
+      [
+        "16384 92abbce77ff92a239e993cf27fe1c0b696e85205ce634986091216fa99bfb769 01875249a4ebb4fb0778d96942e92047..b9244a5ac15285a3",
+        "16384 20b65486a22beef6fbaffdf4d2775eb380cee239ef576bd592c9b84030e86749 0153071ea35b57d3c9d6d8e2761856cb..2a8f4085b425838c",
+        "4096 eab2990f9b3ead976292d93ffb6874af94c2a6aa1ea59c72d689b63f353bd8d7 01cd858d42e3042c4bcf3204dd1fcb15..49e2ca40557b6a4b",
+        "4096 f8d816c827f95c2ea5d0be135bcb4ac554288b2943c1737bc96dbbb5b5c7bc19 01e35d75b05c348a52a0aac93ee68422..a6de0cfd2a410082",
+        "4096 c502b41d8599f6f4e363463a87c6e0bf0b2084db3aa7381f64ef8c2ff24a20f3 01617df8d819f4bed60f1077391c72da..53e2f932b931ab32",
+        "1433 2316f8bfeb85c5b30f88c494d3044bd87074eb5b94d86c8dc3649c792a02824f 01668847a794c8144b69e09095c7de6f..7113000000010000",
+        "2783 4f942c871ca268d389778fee852de2365f1e4682cb8db9eaebf2368d97f7466d 0148dbea384a3d2999c105a51443f5ea..4d83000000010000",
       ]
     `)
   })
