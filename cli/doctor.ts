@@ -40,15 +40,16 @@ export async function doctor(url: string, venue: Venue = {}): Promise<void> {
   say('Clock', clockState(clockOffMs))
   await checkQuota(base)
   const meeting = await meet(base, bootstrap.access, venue)
-  if (meeting === undefined) {
+  const turn = meeting && (await checkTurn(meeting.turn))
+  if (meeting === undefined || turn === undefined) {
     say('Socket', 'reaches the edge, which is closed and asks for a token')
   } else {
     say('Message', `arrived in ${meeting.messageMs} ms, from one client here to another`)
-    say('TURN', (await checkTurn(meeting.turn)).text)
+    say('TURN', turn.text)
   }
   say('NAT', await natState(bootstrap.iceServers))
   const verdict = meeting
-    ? 'Peers can connect from here.'
+    ? `Peers can connect from here${turn?.works === false ? ', but without TURN, calls between strict networks will fail' : ''}.`
     : `The edge is reachable from here, but messages and TURN were not tested.\n${NEEDS_TOKEN}, and run this again.`
   const next = isLocal(base) ? '' : `\nOn another device, open ${new URL('#doctor', base)}`
   process.stdout.write(`\n${verdict}${next}\n`)
@@ -97,6 +98,8 @@ export function fetchHealth(base: URL | string) {
 async function checkQuota(base: URL): Promise<void> {
   const health = await fetchHealth(base)
   if (health?.status === 'quota') throw quotaFailure(health.reason)
+  if (health?.reason === 'the disk is full')
+    throw new CommandError("The edge's disk is full.", 'Free some space on its server. It needs no restart.')
 }
 
 export async function fetchBootstrap(base: URL) {
@@ -174,7 +177,9 @@ export async function meet(
       throw new CommandError(`No message arrives: ${message}.`, hint)
     throw new CommandError(
       `The edge answers, but no message arrives: ${message}.`,
-      'A proxy or firewall may block both WebSockets and event streams. Try another network.',
+      /internal|keeps failing/.test(message)
+        ? 'The fault is in the edge. Check its /health and its log.'
+        : 'A proxy or firewall may block both WebSockets and event streams. Try another network.',
     )
   }
 }

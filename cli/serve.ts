@@ -14,8 +14,11 @@
 
 import type { ChildProcess } from 'node:child_process'
 import {
+  accessSync,
   appendFileSync,
+  constants,
   existsSync,
+  globSync,
   mkdirSync,
   readFileSync,
   realpathSync,
@@ -79,11 +82,9 @@ export async function serve(project: Project, folder: string | undefined, option
     throw new CommandError(`"${proxy}" is not a list of IP addresses.`, 'For example: --proxy ::1,10.0.0.0/8')
   const site = folder && project.site(folder)
   const chosen = options.data ?? project.workFolder('serve')
-  for (const name of ['worker', 'state']) mkdirSync(join(chosen, name), { recursive: true, mode: 0o700 })
-  // systemd's state folder is a symbolic link, and the bundler resolves relative imports from the real path.
-  const data = realpathSync(chosen)
+  const { data, lock } = lockFolder(chosen)
   const [work, state, settingsFile] = [join(data, 'worker'), join(data, 'state'), join(data, 'settings.env')]
-  const lock = lockFolder(data)
+  refuseOrphan(state)
   if (cluster === undefined) rmSync(join(state, 'cache'), { recursive: true, force: true })
 
   const overrides = await readOverrides(settingsFile, cluster !== undefined)
@@ -108,6 +109,12 @@ export async function serve(project: Project, folder: string | undefined, option
   )
   if (site === undefined && project.hasPage && !project.hasWorker)
     say('Your site is not served. Build it and name its folder, as in `npx waypost serve dist`.')
+  if (
+    ['kv_namespaces', 'd1_databases', 'r2_buckets'].some(
+      (key) => [(config as Vars)[key] ?? []].flat().length > 0,
+    )
+  )
+    say('`waypost backup` does not include your KV, D1 and R2 data. See "Back up and move" in the guide.')
   if (!config.vars.TOKEN_SECRET && !config.vars.TOKEN_JWKS_URL)
     say(
       'Without TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, everyone who can reach this edge can use it.',
@@ -125,18 +132,39 @@ export async function serve(project: Project, folder: string | undefined, option
  * workerd lets two processes use one folder, which would run each object twice. We use SQLite's lock because the operating system releases
  * it when the process dies, so it cannot go stale.
  */
-function lockFolder(data: string): DatabaseSync {
-  const lock = new DatabaseSync(join(data, 'lock'))
+function lockFolder(folder: string) {
   try {
+    for (const name of ['worker', 'state']) mkdirSync(join(folder, name), { recursive: true, mode: 0o700 })
+    // SQLite would open a read-only folder without complaint.
+    accessSync(folder, constants.W_OK)
+    const lock = new DatabaseSync(join(folder, 'lock'))
     lock.exec('BEGIN EXCLUSIVE')
-    return lock
+    // systemd's state folder is a symbolic link, and the bundler resolves relative imports from the real path.
+    return { data: realpathSync(folder), lock }
   } catch (error) {
-    if (!/is locked/.test(String(error))) throw error
-    throw new CommandError(
-      `Another server is using ${data}.`,
-      'Stop it, or choose another folder with --data.',
-    )
+    const { message } = error as Error
+    const [problem, remedy] = /is locked/.test(message)
+      ? [`Another server is using ${folder}.`, 'Stop it']
+      : [`The data folder ${folder} cannot be written: ${message}.`, 'Check its free space and permissions']
+    throw new CommandError(problem, `${remedy}, or choose another folder with --data.`)
   }
+}
+
+/** If this command is killed with SIGKILL, its workerd keeps running without the lock, which a child process cannot inherit. */
+function refuseOrphan(state: string): void {
+  const isOrphan = (pid: string) => {
+    try {
+      return readFileSync(`/proc/${pid}/cmdline`, 'utf8').includes(`\0--data-dir\0${state}\0`)
+    } catch {
+      return false // The process has just exited.
+    }
+  }
+  const pid = globSync('[0-9]*', { cwd: '/proc' }).find(isOrphan)
+  if (pid === undefined) return
+  throw new CommandError(
+    `The workerd of an earlier server is still using ${state}.`,
+    `Run \`kill -9 ${pid}\`.`,
+  )
 }
 
 /** Runs until workerd has ended. A failed sweep loses nothing, so the server keeps running. */
@@ -147,15 +175,27 @@ async function sweep(state: string, child: ChildProcess): Promise<void> {
     )
 }
 
-/** Returns the contents of the settings file, overridden by any of the edge's settings in the environment. Creates missing secrets. */
+/** Returns the contents of the settings file, overridden by the environment. Creates missing secrets. */
 async function readOverrides(file: string, isCluster: boolean): Promise<Vars> {
   const { SETTINGS } = await builtSettings()
+  // The rest of the environment is withheld from the Worker, because it includes the keys to the cluster and its bucket.
+  const names = [
+    ...Object.keys(SETTINGS),
+    'IDENTITY_SECRET',
+    ...(process.env.WAYPOST_VARS?.match(/\w+/g) ?? []),
+  ]
+  const stored = existsSync(file) ? parseEnv(readFileSync(file, 'utf8')) : {}
   const vars = {
-    ...(existsSync(file) && parseEnv(readFileSync(file, 'utf8'))),
-    ...Object.fromEntries(Object.entries(process.env).filter(([name]) => Object.hasOwn(SETTINGS, name))),
+    ...stored,
+    ...Object.fromEntries(Object.entries(process.env).filter(([name]) => names.includes(name))),
   }
   const missing = GENERATED_SECRETS.filter((name) => vars[name] === undefined)
-  if (missing.length === 0) return vars
+  if (missing.length === 0) {
+    for (const name of Object.keys(stored))
+      if (stored[name] !== vars[name])
+        say(`${name} in ${file} is ignored, because the environment sets it too.`)
+    return vars
+  }
   if (isCluster)
     throw new CommandError(
       `All nodes of a cluster need the same ${missing.join(' and ')}, so one node cannot create them.`,
@@ -197,7 +237,7 @@ export default selfHosted(worker, ${JSON.stringify(proxy)})
   )
   const files = (project.hasWorker && site) || config.assets?.directory
   // Loopback addresses are limited too. Otherwise an undeclared proxy on this machine would switch off all limits.
-  const vars: Vars = { RATE_LIMIT_LOCAL: 'on', ...config.vars, ...overrides }
+  const vars: Vars = { RATE_LIMIT_LOCAL: 'on', ...config.vars, ...overrides, SELF_HOSTED: 'true' }
   return {
     ...Object.fromEntries(Object.entries(config).filter(([key]) => !CLOUDFLARE_ONLY.test(key))),
     name: WORKER_NAME,

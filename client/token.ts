@@ -65,7 +65,7 @@ export async function createIdentitySecret(
 ): Promise<string> {
   if (typeof serverSecret !== 'string' || serverSecret.length < TOKEN_SECRET_LENGTH_MIN)
     throw new TypeError(
-      `createIdentitySecret: the server's secret must have at least ${TOKEN_SECRET_LENGTH_MIN} characters`,
+      `createIdentitySecret: the server's secret must be set, and have at least ${TOKEN_SECRET_LENGTH_MIN} characters`,
     )
   if (typeof userId !== 'string' || userId === '')
     throw new TypeError('createIdentitySecret: userId must be a string that is not empty')

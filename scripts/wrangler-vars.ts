@@ -1,6 +1,10 @@
 // Checks that the [vars] section of a configuration file contains only valid settings and no secrets.
 
-import { parseAddressList } from '../protocol/core/edge/settings/address-list.ts'
+import {
+  type AddressList,
+  isAddressAllowed,
+  parseAddressList,
+} from '../protocol/core/edge/settings/address-list.ts'
 import { problemsIn, type SettingTable } from '../protocol/core/edge/settings/setting-types.ts'
 import type { Env } from '../workers/core/feature.ts'
 import { withCore } from '../workers/core/index.ts'
@@ -37,11 +41,32 @@ export const enabledFeatures = (value: string | undefined) => FEATURES.read('FEA
 /** Checks all settings and secrets of `waypost serve`. */
 export function selfHostingProblems(vars: Readonly<Record<string, unknown>>): readonly string[] {
   const invalid = problemsIn(SETTINGS, vars)
-  if (invalid.length > 0) return invalid
-  const turn = turnProblem(settings(vars as unknown as Env))?.replace(/: `npx wrangler.*/, '')
+  if (invalid.length > 0) return invalid.map(withoutWranglerAdvice)
+  const turn = turnProblem(settings(vars as unknown as Env))
   // Without a country or provider, an allow-list would refuse everyone, and a deny-list nobody.
   const unenforceable = ['COUNTRIES', 'ASNS'].filter((name) => vars[name])
-  return [...(turn ? [turn] : []), ...unenforceable.map((name) => `${name} works only on Cloudflare`)]
+  const unreachable = ['TOKEN_JWKS_URL', 'ALERT_URL', 'TRACE_COLLECTOR'].filter((name) =>
+    isPrivate(vars[name]),
+  )
+  return [
+    ...(turn ? [withoutWranglerAdvice(turn)] : []),
+    ...unenforceable.map((name) => `${name} works only on Cloudflare`),
+    ...unreachable.map(
+      (name) =>
+        `${name} is a private address, which workerd cannot call; see "Call a private service" in the self-hosting guide`,
+    ),
+  ]
+}
+
+const withoutWranglerAdvice = (problem: string) => problem.replace(/: `npx wrangler.*/, '')
+
+const PRIVATE = parseAddressList(
+  '127.0.0.0/8,10.0.0.0/8,100.64.0.0/10,169.254.0.0/16,172.16.0.0/12,192.168.0.0/16,::1,fc00::/7,fe80::/10',
+) as AddressList
+
+function isPrivate(url: unknown): boolean {
+  const host = URL.parse(String(url))?.hostname.replace(/^\[|\]$/g, '')
+  return host === 'localhost' || (host !== undefined && isAddressAllowed(PRIVATE, host))
 }
 
 /** Checks the value of `waypost serve --proxy`. */

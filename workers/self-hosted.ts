@@ -10,28 +10,35 @@ import {
   isAddressAllowed,
   parseAddressList,
 } from '../protocol/core/edge/settings/address-list.ts'
+import { refusedSocketOf } from './core/refusal.ts'
 import { cfOf } from './core/region.ts'
 
 interface Handler {
   fetch(request: Request, env: never, context: ExecutionContext): Response | Promise<Response>
 }
 
+/** Cloudflare or a proxy normally sets these, so an application may trust them. Cloudflare Access's token is signed, and can stay. */
+const FORGEABLE = /^(cf-(?!access-jwt)|x-forwarded-|(forwarded|x-real-ip|true-client-ip)$)/
+const WARNING_INTERVAL_MS = 60_000
+/** A refused client has this long to read the reason and answer the close frame. */
+const CLOSE_MS = 3_000
+
 /** `proxies` lists the addresses and ranges of the trusted proxies, separated by commas. */
 export function selfHosted(worker: Handler, proxies: string): Handler {
   const parsed = parseAddressList(proxies)
   const trusted: AddressList = parsed?.kind === 'only' ? parsed : { kind: 'only', ranges: [] }
-  let hasWarned = false
+  let warnedAtMs = 0
   return {
     ...worker,
-    fetch(request, env, context) {
+    async fetch(request, env, context) {
       const url = new URL(request.url)
       const headers = new Headers(request.headers)
       const forwarded = headers.get('X-Forwarded-For')?.split(',') ?? []
       let address = bareAddress(String(cfOf(request).clientIp ?? ''))
       if (isAddressAllowed(trusted, address)) {
         if (headers.get('X-Forwarded-Proto') === 'https') url.protocol = 'https:'
-      } else if (forwarded.length > 0 && !hasWarned) {
-        hasWarned = true
+      } else if (forwarded.length > 0 && Date.now() - warnedAtMs > WARNING_INTERVAL_MS) {
+        warnedAtMs = Date.now()
         // biome-ignore lint/suspicious/noConsole: only the operator can fix this, and the log is where they look
         console.warn(
           `Ignoring X-Forwarded-For from ${address}. If that is your proxy, add --proxy ${address}`,
@@ -41,13 +48,27 @@ export function selfHosted(worker: Handler, proxies: string): Handler {
       // and stop at the first address that is not a trusted proxy.
       while (forwarded.length > 0 && isAddressAllowed(trusted, address))
         address = bareAddress(forwarded.pop() as string)
+      for (const name of request.headers.keys()) if (FORGEABLE.test(name)) headers.delete(name)
       headers.set('CF-Connecting-IP', address)
       // The application's functions may read these headers too, so they must not be forgeable either.
       headers.set('X-Forwarded-For', address)
       headers.set('X-Forwarded-Proto', url.protocol.slice(0, -1))
-      return worker.fetch(new Request(url, new Request(request, { headers })), env, context)
+      const response = await worker.fetch(new Request(url, new Request(request, { headers })), env, context)
+      const refused = refusedSocketOf(response)
+      if (refused !== undefined) context.waitUntil(dropUnlessClosed(refused, context))
+      return response
     },
   }
+}
+
+/**
+ * workerd keeps reading from a closed socket until the client answers, and buffers up to 32 MiB of an unfinished message. So a stranger could
+ * fill the memory of even a closed edge. Aborting the request is the only way to drop the connection.
+ */
+async function dropUnlessClosed(socket: WebSocket, context: ExecutionContext): Promise<void> {
+  await scheduler.wait(CLOSE_MS)
+  if (socket.readyState === WebSocket.CLOSED) return
+  context.abort(new Error('dropped a refused WebSocket whose client did not close it'))
 }
 
 /** Removes the port, the brackets and the IPv4-mapped prefix from an address such as `[::ffff:192.0.2.1]:4711`. */

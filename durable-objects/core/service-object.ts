@@ -18,7 +18,7 @@ import type { ObjectFeature } from './feature.ts'
 const KEY = 'ledger'
 /**
  * A status check performs a write if the last write is older than this interval, because that is the only way to find out whether
- * Cloudflare still accepts writes.
+ * Cloudflare still accepts writes. Under `waypost serve`, writes are free and a disk can fill up at any time, so every check writes.
  */
 const WRITE_CHECK_MS = 10 * 60_000
 
@@ -34,9 +34,14 @@ interface Stored {
 class StoredBudget implements BudgetService {
   readonly #kv: SyncKvStorage
   readonly #ledger: Ledger
+  readonly #writeCheckMs: number
   #savedAtMs: number
 
-  constructor(ctx: DurableObjectState, env: { readonly BUDGET_SCALE?: string }) {
+  constructor(
+    ctx: DurableObjectState,
+    env: { readonly BUDGET_SCALE?: string; readonly SELF_HOSTED?: string },
+  ) {
+    this.#writeCheckMs = env.SELF_HOSTED ? 0 : WRITE_CHECK_MS
     this.#kv = ctx.storage.kv
     const stored = this.#kv.get<Stored>(KEY)
     this.#ledger = new Ledger(BUDGET_SCALE.read('BUDGET_SCALE', env.BUDGET_SCALE), stored?.state)
@@ -61,7 +66,7 @@ class StoredBudget implements BudgetService {
 
   status(): BudgetStatus {
     const exhausted = this.#ledger.exhausted(Date.now())
-    if (Date.now() - this.#savedAtMs >= WRITE_CHECK_MS) this.#save()
+    if (Date.now() - this.#savedAtMs >= this.#writeCheckMs) this.#save()
     return { exhausted, today: this.#ledger.state.total, storedBytes: this.#ledger.storedBytes }
   }
 

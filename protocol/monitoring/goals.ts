@@ -46,7 +46,8 @@ const percent = (share: number) => `${Number((100 * share).toFixed(3))} %`
 const CHECKS: Readonly<Record<string, Check>> = {
   errors: {
     goal: `below ${percent(GOALS.errors)} of requests`,
-    advice: "Check /health and the Worker's logs. If this began with a deploy, run `npx wrangler rollback`.",
+    advice:
+      "Check /health and the Worker's logs. If this began with a deploy, undo it (on Cloudflare: `npx wrangler rollback`).",
     find: errors,
   },
   'edge latency': {
@@ -58,7 +59,8 @@ const CHECKS: Readonly<Record<string, Check>> = {
   },
   availability: {
     goal: `${percent(GOALS.availability)} of the clients' time`,
-    advice: 'Clients could not reach an edge. Pass `connect()` a second edge that runs on another account.',
+    advice:
+      'Clients could not reach an edge. Pass `connect()` a second edge that runs on another account or server.',
     find: availability,
   },
   'link latency': {

@@ -17,6 +17,7 @@ import {
   symlinkSync,
 } from 'node:fs'
 import { get } from 'node:http'
+import { connect } from 'node:net'
 import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { promisify } from 'node:util'
@@ -40,8 +41,9 @@ mkdirSync(join(app.folder, 'site'))
 app.write('site/index.html', '<h1>Hello</h1>')
 app.write(
   'functions.js',
-  `export default { fetch: (request) => request.url.endsWith('/api/me')
-    ? Response.json({ url: request.url, address: request.headers.get('CF-Connecting-IP') })
+  `export default { fetch: (request, env) => request.url.endsWith('/api/me')
+    ? Response.json({ url: request.url, address: request.headers.get('CF-Connecting-IP'),
+        country: request.headers.get('CF-IPCountry'), vars: [env.IDENTITY_SECRET, env.OWN, env.OTHER] })
     : new Response(null, { status: 404 }) }`,
 )
 afterAll(() => app.remove())
@@ -141,6 +143,47 @@ it.runIf(process.platform === 'linux')(
   },
 )
 
+it.runIf(process.platform === 'linux')(
+  'refuses to start beside the workerd of a command that was killed',
+  async () => {
+    await using edge = await serve()
+    process.kill(edge.pid, 'SIGKILL')
+    const start = async () =>
+      (await app.runWith({}, 'serve', '--data', edge.data, '--listen', '127.0.0.1:0')).output
+    await expect.poll(start, { timeout: 60_000 }).toMatch(/earlier server is still using.*kill -9 \d+/s)
+  },
+)
+
+it('passes the named variables to functions, and drops a refused socket that keeps sending', async () => {
+  const env = {
+    IDENTITY_SECRET: 'a',
+    WAYPOST_VARS: 'OWN',
+    OWN: 'b',
+    OTHER: 'c',
+    EDGE_ORIGINS: 'https://app.example.org',
+  }
+  await using edge = await serve([], env)
+  const me = await from('127.0.0.3', `${edge.origin}/api/me`, { 'CF-IPCountry': 'XX' })
+  expect(me.body).toMatchObject({ country: null, vars: ['a', 'b', null] })
+  const unproxied = await from('127.0.0.3', `${edge.url}/v1/address`, { Host: 'app.example.org' })
+  expect(JSON.stringify(unproxied.body)).toContain('--proxy')
+
+  const socket = connect(edge.port, '127.0.0.1').on('error', () => {})
+  const headers = [
+    'Host: localhost',
+    'Upgrade: websocket',
+    'Connection: Upgrade',
+    'Sec-WebSocket-Version: 13',
+    `Sec-WebSocket-Key: ${'A'.repeat(22)}==`,
+  ]
+  socket.write(`GET /edge/v1/rooms/a HTTP/1.1\r\n${headers.join('\r\n')}\r\n\r\n`)
+  expect(`${await once(socket, 'data')}`).toMatch(/^HTTP\/1.1 101/)
+  // This begins a message of 16 MiB, and never finishes it.
+  socket.resume().write(Buffer.from(`82ff0000000001000000${'00'.repeat(100)}`, 'hex'))
+  await expect.poll(() => socket.destroyed, { timeout: 30_000 }).toBe(true)
+  await expect.poll(() => edge.output).toContain('dropped a refused WebSocket')
+})
+
 it('limits clients by their real address, and believes forwarding headers only from a declared proxy', async () => {
   await using edge = await serve(['--proxy', '127.0.0.2,10.0.0.0/8'], { RATE_ADDRESS_PER_SECOND: '1' })
   const seenAs = async (peer: string, forwarded: string) => {
@@ -209,6 +252,8 @@ it.each([
   [['--cluster', 's3://bucket'], {}, '--cluster and --node must be used together'],
   [['--cluster', 's3://bucket', '--node', '127.0.0.1:0', '--data', 'node'], {}, 'need the same PASS_SECRET'],
   [[], { ROOM_PEERS_MAX: 'many' }, 'ROOM_PEERS_MAX'],
+  [['--data', 'functions.js'], {}, 'functions.js cannot be written'],
+  [[], { ALERT_URL: 'http://10.0.0.5/hook' }, 'ALERT_URL is a private address'],
   [[], { COUNTRIES: '!XX' }, 'COUNTRIES works only on Cloudflare'],
   [[], { TURN_URLS: 'turn:turn.example.org' }, 'TURN_SECRET is not'],
 ])('refuses to start with %j and %j', async (args, env, message) => {

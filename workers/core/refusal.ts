@@ -93,9 +93,10 @@ export function isUpgrade(request: Request): boolean {
 }
 
 /** Remembers the responses of `refuseUpgrade`, which look like successful upgrades from the outside. */
-const refusedUpgrades = new WeakMap<Response, RefusalCode>()
+const refusedUpgrades = new WeakMap<Response, { readonly code: RefusalCode; readonly server: WebSocket }>()
 export const wasRefused = (response: Response) => refusedUpgrades.has(response)
-export const socketRefusalOf = (response: Response) => refusedUpgrades.get(response)
+export const socketRefusalOf = (response: Response) => refusedUpgrades.get(response)?.code
+export const refusedSocketOf = (response: Response) => refusedUpgrades.get(response)?.server
 
 /**
  * Accepts the socket, sends the reason, and closes it. The response selects the first offered subprotocol, because a browser fails the
@@ -117,7 +118,7 @@ export function refuseUpgrade(
   else if (typeof how === 'function') server.send(how(detail === undefined ? code : `${code}: ${detail}`))
   server.close(CLOSE_CODE_BASE + REFUSAL[code], closeReason(code, detail))
   const response = new Response(null, { status: 101, webSocket: client, headers })
-  refusedUpgrades.set(response, code)
+  refusedUpgrades.set(response, { code, server })
   return response
 }
 

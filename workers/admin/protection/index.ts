@@ -20,6 +20,7 @@ export const protection: EdgeFeature = {
 
 function refuseAddress(c: EdgeContext): Response | undefined {
   const { ADDRESSES } = protectionSettings(c.env)
-  if (isAddressAllowed(ADDRESSES, c.req.header('CF-Connecting-IP')?.trim())) return undefined
-  return refuse(c, 403, 'address-denied', 'this edge does not serve your address')
+  const address = c.req.header('CF-Connecting-IP')?.trim()
+  if (isAddressAllowed(ADDRESSES, address)) return undefined
+  return refuse(c, 403, 'address-denied', `this edge does not serve your address (${address ?? 'unknown'})`)
 }

@@ -27,12 +27,10 @@ export function checkRequest(c: EdgeContext): Response | undefined {
 function checkHost(c: EdgeContext): Response | undefined {
   if (c.req.path === '/health' || isOwnOrigin(c.req.raw, c.get('settings').EDGE_ORIGINS)) return undefined
   const { origin } = new URL(c.req.url)
-  return refuse(
-    c,
-    403,
-    'host-denied',
-    `${origin} is not an origin of this edge; if it should be, add it to EDGE_ORIGINS`,
-  )
+  const remedy = c.get('settings').EDGE_ORIGINS.has(origin.replace('http:', 'https:'))
+    ? 'use HTTPS, and if a proxy provides it, declare that with `waypost serve --proxy`'
+    : 'if it should be, add it to EDGE_ORIGINS'
+  return refuse(c, 403, 'host-denied', `${origin} is not an origin of this edge; ${remedy}`)
 }
 
 function checkOrigin(c: EdgeContext): Response | undefined {

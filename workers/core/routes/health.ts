@@ -116,8 +116,9 @@ async function check<Value>(call: () => Promise<Value>): Promise<Check<Value>> {
     () => ({ status: 'unavailable', reason: 'no answer in time' }) as const,
   ).catch((error) => {
     const reason = quotaProblemOf(error)
+    const failure = /SQLITE_FULL/.test(String(error)) ? 'the disk is full' : 'the object failed'
     return reason === undefined
-      ? ({ status: 'unavailable', reason: 'the object failed' } as const)
+      ? ({ status: 'unavailable', reason: failure } as const)
       : ({ status: 'quota', reason } as const)
   })
   return { ...outcome, latencyMs: Date.now() - beganAtMs }
