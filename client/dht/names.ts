@@ -122,7 +122,9 @@ export class Names {
     signal: AbortSignal,
     isThorough = false,
   ): Promise<(FoundRecord & Pick<PublishedRecord, 'record'>) | undefined> {
-    const found = await this.#queries.record(key, 'signed', signal, isThorough)
+    const last = kind === 'name' ? this.#seen.last(key, this.#host.clock.dateMs()) : undefined
+    const known = last && { record: last, expiresAtMs: expiryOf(last) }
+    const found = await this.#queries.record(key, 'signed', signal, isThorough, known)
     if (found === undefined) return undefined
     const { record, expiresAtMs } = found
     if (record.kind === kind) return { record: record as Verified<SignedRecord>, expiresAtMs }

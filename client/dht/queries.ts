@@ -79,12 +79,13 @@ export class DhtQueries {
     this.#mesh = mesh
   }
 
-  /** Returns undefined if there is no such record. */
+  /** Returns undefined if there is no such record. The mesh can lose records, so `known` replaces a miss that the edge did not confirm. */
   async record(
     key: Key,
     of: 'signed' | 'value',
     signal: AbortSignal,
     isThorough = false,
+    known?: FoundRecord,
   ): Promise<FoundRecord | undefined> {
     const check: Check<FoundRecord> = async (answer) => {
       if (answer.kind !== 'record') return this.#unexpected()
@@ -94,7 +95,7 @@ export class DhtQueries {
     }
     const { edge, mesh } = this.#queryBoth({ kind: 'get', key, of }, check, signal, isThorough)
     void this.#compare(edge, mesh)
-    return resultOf(await best(edge, mesh))
+    return resultOf(await best(edge, mesh)) ?? ((await edge).kind === 'unreachable' ? known : undefined)
   }
 
   /** Stores a record. Resolves to its expiry time, or to `stale` if the DHT has a newer version. */

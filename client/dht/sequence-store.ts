@@ -62,14 +62,17 @@ export class SequenceStore {
     await this.#saving
   }
 
+  /** Returns the last record seen under this key, unless it has expired. */
+  last(key: Uint8Array, nowMs: number): Verified<SignedRecord> | undefined {
+    const known = this.#records.get(toBase64url(key))
+    return known !== undefined && expiryOf(known) > nowMs ? known : undefined
+  }
+
   /** Returns the newer of this record and the last one seen under its key. */
   newest(record: Verified<SignedRecord>, nowMs: number): Verified<SignedRecord> {
-    const name = toBase64url(record.key)
-    const known = this.#records.get(name)
-
-    const isKnown = known !== undefined && expiryOf(known) > nowMs && compareRecords(known, record) > 0
-    const newest = isKnown ? known : record
-    this.#records.set(name, newest)
+    const known = this.last(record.key, nowMs)
+    const newest = known !== undefined && compareRecords(known, record) > 0 ? known : record
+    this.#records.set(toBase64url(record.key), newest)
 
     return newest
   }

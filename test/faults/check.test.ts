@@ -57,6 +57,13 @@ const receipts = (...states: string[]) =>
   states.map((state): Step => [3, { type: 'receipt', client: 'ada', id: 'id', state }])
 const TOPIC = [...succeeds(0, 'bob:1', 'open-topic'), ...succeeds(1, 'ada:1', 'topic')]
 
+const LEAVE_AFTER_MESSAGE = [
+  ...outage(1, 29, 'ada'),
+  ...succeeds(30, 'bob:1', 'unicast', { to: 'ada' }),
+  receives(30, 'ada', 'bob:1', 'unicast'),
+  sees(31, 'ada', 'leave', 'bob'),
+]
+
 function brokenRules(steps: readonly Step[]): string[] {
   const all = [
     started('ada'),
@@ -149,6 +156,7 @@ it.each<[string, string, Step[]]>([
     'a leave at the start of an outage',
     [...outage(1, 40, 'bob'), sees(2, 'ada', 'leave', 'bob')],
   ],
+  ['early-leave', 'a leave just after a message', LEAVE_AFTER_MESSAGE],
   [
     'late-leave',
     'a grace period after close()',
@@ -199,6 +207,10 @@ it.each<[string, Step[]]>([
   [
     'a late timeout in a client that was frozen',
     [calls(1, 'ada:1', 'request'), fails(61, 'timeout'), [61, { type: 'lag', client: 'ada', ms: 50_000 }]],
+  ],
+  [
+    'a leave from a room that stayed unreachable, while another room relayed',
+    [roomIs(1, 'reconnecting'), ...LEAVE_AFTER_MESSAGE],
   ],
   ['a leave after the grace period', [...outage(1, 40, 'bob'), sees(31, 'ada', 'leave', 'bob')]],
 ])('the checker accepts %s', (_what, steps) => {

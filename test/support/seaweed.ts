@@ -49,7 +49,8 @@ export async function startBucket(logFile: string): Promise<Bucket> {
     for (const port of ['port', 'port.grpc']) options[`${part}.${port}`] = await freePort()
   const log = openSync(logFile, 'a')
   const args = Object.entries(options).map(([name, value]) => `-${name}=${value}`)
-  const child = spawn(weed, ['server', ...args], { cwd: folder, stdio: ['ignore', log, log] })
+  // Linux shares the CPU out by session. In the session of the clients, the bucket would starve first, and the nodes would lose their leases.
+  const child = spawn(weed, ['server', ...args], { cwd: folder, stdio: ['ignore', log, log], detached: true })
   const exited = once(child, 'exit')
   const kill = () => child.kill('SIGKILL')
   process.once('exit', kill)

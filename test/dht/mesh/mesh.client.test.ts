@@ -57,6 +57,16 @@ describe("mesh while the edge's DHT is unreachable", () => {
     expect((await carol.dht.resolve(alice.id, 'news')).value).toBe('the first')
   })
 
+  it('still resolves a name that this client has seen, although no neighbour has it', async () => {
+    const alice = await openPeer(edge.url)
+    await alice.dht.publish('news', 'only at the edge')
+    await alice.waypost.close()
+    const [bob] = (await neighbours(2)) as [DhtPeer]
+    await bob.dht.resolve(alice.id, 'news')
+    away = true
+    expect((await bob.dht.resolve(alice.id, 'news')).value).toBe('only at the edge')
+  })
+
   it('stores names and values without the edge', async () => {
     const [alice, bob] = (await neighbours(3)) as [DhtPeer, DhtPeer]
     away = true
