@@ -212,6 +212,15 @@ it.each<[string, Step[]]>([
     'a leave from a room that stayed unreachable, while another room relayed',
     [roomIs(1, 'reconnecting'), ...LEAVE_AFTER_MESSAGE],
   ],
+  [
+    'a file that reaches the reloaded page',
+    [
+      started('bob2', 'bob'),
+      calls(1, 'ada:1', 'file', TO_BOB),
+      ended(2, 'bob', 'killed'),
+      receives(9, 'bob2', 'ada:1', 'file'),
+    ],
+  ],
   ['a leave after the grace period', [...outage(1, 40, 'bob'), sees(31, 'ada', 'leave', 'bob')]],
 ])('the checker accepts %s', (_what, steps) => {
   expect(brokenRules(steps)).toEqual([])

@@ -88,9 +88,15 @@ function* corruptMessage(timeline: Timeline) {
     const { client, key, kind, isIntact } = delivery
     const call = timeline.calls.get(key)
     const recipient = kind === 'mail' ? timeline.clients.get(client)?.identity : client
+    // A pending file is offered again to the page that replaces its receiver (docs/guides/files.md).
+    const isSuccessor = (to: ClientName) =>
+      kind === 'file' &&
+      timeline.endMsOf(to) < delivery.atMs &&
+      timeline.clients.get(to)?.identity !== undefined &&
+      timeline.clients.get(to)?.identity === timeline.clients.get(client)?.identity
     // The record of the call may have been lost when the sender's page crashed.
     if (!isIntact || (call?.kind ?? kind) !== kind) yield `${client} received a damaged ${kind} ${key}`
-    else if (call?.to !== undefined && call.to !== recipient)
+    else if (call?.to !== undefined && call.to !== recipient && !isSuccessor(call.to))
       yield `${client} received ${timeline.describe(call)}`
   }
   for (const call of timeline.successes('request'))
