@@ -6,7 +6,8 @@ import { join, posix } from 'node:path'
 
 /**
  * Returns the source of sw.js. `hashed` files are served from the cache. The `others`, including the start page, are served from the cache
- * only if the network fails. A new version waits until all tabs of the old one are closed, so that those tabs keep their files.
+ * only if the network fails, or if a proxy answers that the server behind it is down (status 502 or above). A new version waits until all
+ * tabs of the old one are closed, so that those tabs keep their files.
  */
 function serviceWorker(version: string, hashed: readonly string[], others: readonly string[]): string {
   return `// Made by \`npx waypost deploy\`. Put your own sw.js into the site to replace it.
@@ -29,9 +30,13 @@ addEventListener('fetch', (event) => {
   const { origin, pathname } = new URL(request.url)
   if (request.method !== 'GET' || origin !== location.origin || BYPASS.test(pathname)) return
   const cached = (path) => caches.match(path, { cacheName: CACHE, ignoreVary: true })
+  const fetchOr = async (path) => {
+    const response = await fetch(request).catch(() => undefined)
+    return response?.status < 502 ? response : ((await cached(path)) ?? response)
+  }
   if (HASHED.includes(pathname)) event.respondWith(cached(pathname).then((file) => file ?? fetch(request)))
-  else if (OTHERS.includes(pathname)) event.respondWith(fetch(request).catch(() => cached(pathname)))
-  else if (request.mode === 'navigate') event.respondWith(fetch(request).catch(() => cached('/')))
+  else if (OTHERS.includes(pathname)) event.respondWith(fetchOr(pathname))
+  else if (request.mode === 'navigate') event.respondWith(fetchOr('/'))
 })
 `
 }

@@ -49,8 +49,11 @@ const CLIENTS: Kind<true, string | readonly string[], ConnectOptions, Waypost, u
     waypost.on('close', (error) => closed.set(waypost, error))
     return waypost
   },
-  watch: (waypost, changed) => [waypost.on('close', changed)],
-  read: (waypost) => ({ state: closed.has(waypost) ? 'closed' : 'connected', error: closed.get(waypost) }),
+  watch: (waypost, changed) => [waypost.on('close', changed), waypost.on('status', changed)],
+  read: (waypost) =>
+    closed.has(waypost)
+      ? { state: 'closed', error: closed.get(waypost) }
+      : { state: 'connected', error: waypost.status().error },
 }
 
 /**
@@ -58,6 +61,7 @@ const CLIENTS: Kind<true, string | readonly string[], ConnectOptions, Waypost, u
  * user who is signed in. A new `identity` creates a new client. Call it once, near the root of your app, and pass the client down.
  *
  * `state` is `closed` after a sign-out in any tab, or once this device has been removed. `useStatus` tells whether the client is online.
+ * When the login has ended, `error.code` is `not-allowed` while the client stays open. Call `retry()` once the user has signed in again.
  * Use the `signOut` of the status, which also works when there is no open client, but then needs `discardUnsent`.
  *
  * @example
@@ -76,7 +80,9 @@ export function useWaypost(
     if (status.state === 'closed' && !(await identities.list()).some((each) => each.name === name)) return
     // Even a removed device must ask, because the removal is only an edge's word.
     if (how?.discardUnsent) return identities.forget(name)
-    throw new WaypostError('unsent-work', 'the client is not open, so it cannot check for unsent work')
+    throw new WaypostError('unsent-work', 'some edits or messages may exist only on this device', {
+      hint: 'Only an open client can check that. Ask the user, and then pass `discardUnsent: true`.',
+    })
   }
   return [waypost, { ...status, signOut }]
 }

@@ -140,7 +140,8 @@ export class Checkpoints {
     } catch (cause) {
       if (tooLarge.signal.aborted) throw refuse()
       if ((cause as WaypostError).code !== 'peer-unreachable') throw cause
-      throw new WaypostError('not-found', `load: all peers that hold ${cid} are offline`, { cause })
+      const hint = 'Try again when one of them is online.'
+      throw new WaypostError('not-found', `load: all peers that hold ${cid} are offline`, { cause, hint })
     }
   }
 

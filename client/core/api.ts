@@ -92,7 +92,7 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
    *
    * Return the token, or the `Response` whose body is the token. If the function throws, hangs or returns an error status, the client tries
    * again with backoff. To refuse the user permanently, return a response with status 401 or 403, or throw a `WaypostError` with the code
-   * `not-allowed`.
+   * `not-allowed`. Status 401 means that the login has ended, and also sets `status().error`.
    *
    * @example
    * const waypost = await connect('/edge', { token: () => fetch('/api/token') })
@@ -192,6 +192,14 @@ export interface ClientEvents {
 export interface Status {
   /** True while the client is connected to the edge. Direct links keep working when it is not. */
   readonly online: boolean
+  /**
+   * A `not-allowed` error once `token()` has returned status 401, which means that the user must sign in again. It is cleared when
+   * `token()` next succeeds. An outage never sets it.
+   *
+   * @example
+   * waypost.on('status', ({ error }) => error && location.assign('/login'))
+   */
+  readonly error: WaypostError | undefined
   /** Address of the edge in use. */
   readonly edge: string
   /** How the client talks to the edge. It switches to `http` automatically while the network blocks WebSockets. */
@@ -496,13 +504,17 @@ export interface IncomingFile {
 
 export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
   /**
-   * Resolves when the peer, or its mailbox, has the message.
+   * Resolves when the peer, or its mailbox, has the message. The promise has the message's `id` at once, even offline, so you can show the
+   * message as pending and match it with its `receipt` events.
    *
-   * @throws {WaypostError} `user-unknown` if `to` names a user who has never connected.
+   * @throws {WaypostError} `user-unknown` if `to` names a user who has never connected, and `edge-unreachable` if the user cannot be looked
+   * up. Nothing is sent in these cases. After a `timeout` with a `messageId`, the client keeps trying.
    * @example
-   * await waypost.channel('dm').send('Hi', { to: { userId: 'bob' } })
+   * const sending = waypost.channel('dm').send('Hi', { to: { userId: 'bob' } })
+   * showPending(sending.id, 'Hi')
+   * await sending
    */
-  send(message: Message, options: MailOptions & { readonly to: To }): Promise<Receipt>
+  send(message: Message, options: MailOptions & { readonly to: To }): Promise<Receipt> & Pick<Receipt, 'id'>
   /**
    * Sends a message, and resolves with the value that the peer's listener returns.
    *
@@ -584,7 +596,7 @@ export interface ChannelEvents<Message, Reply, From> {
 }
 
 export interface MailReceipt {
-  /** The id from the `Receipt` that `send()` returned. */
+  /** The `id` that `send()` returned. */
   readonly id: string
   readonly to: PeerId
   /** The recipient's user, on an edge with logins. It can be missing if the message was sent to a peer id and the edge is unreachable. */

@@ -110,6 +110,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     ]
     parts.edges.events.add('moved', () => this.#networkChanged('moved'))
     parts.edges.events.add('online', this.#statusChanged)
+    if (parts.tokens) parts.tokens.onChange = this.#statusChanged
     parts.edges.events.add('outage', () => void this.loadFeatures()) // A feature may know of other edges to fail over to.
     const close = () => this.close()
     this.api = {
@@ -409,6 +410,7 @@ function statusOf(client: WaypostClient): Status {
   const report = reportOf(client)
   return {
     online: client.parts.edges.isOnline,
+    error: client.parts.tokens?.loginError,
     edge: report.edge,
     transport: client.parts.edges.current.tunnel ? 'http' : 'websocket',
     nat: client.links.direct?.nat,

@@ -102,7 +102,8 @@ export class Names {
   ): Promise<FoundName> {
     const key = await this.keyOf(kind, peer, salt)
     const found = await this.#found(key, kind, signal, isThorough)
-    if (found === undefined) throw new WaypostError('not-found', `the peer has no such ${kind} in the DHT`)
+    const hint = 'It may not have been published yet, or may have expired.'
+    if (!found) throw new WaypostError('not-found', `the peer has no such ${kind} in the DHT`, { hint })
     const record = this.#seen.newest(found.record, this.#host.clock.dateMs())
     if (record !== found.record && !equalBytes(record.bytes, found.record.bytes)) this.#host.dropped('stale')
     const seen = await this.#seen.sequence('seen', key)

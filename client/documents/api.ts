@@ -27,6 +27,11 @@ export interface DocumentOptions extends CallOptions {
    * client can no longer write to it. Default: 0.
    */
   readonly version?: number
+  /**
+   * Pass false to keep the document out of `listDocuments`, `watchDocuments` and `useDocuments`, for example if it holds your app's settings
+   * or message history. Pass it each time that you open the document. Default: true.
+   */
+  readonly listed?: boolean
 }
 
 /** `error` says why the document cannot sync or save. docs/guides/documents.md explains how to handle each code. */

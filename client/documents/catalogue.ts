@@ -107,7 +107,8 @@ export async function watchCatalogue(documents: OpenDocuments, signal: AbortSign
 
 /** The shares come first, newest first, and then the other documents, most recently opened first. */
 function listOf({ items, unopened }: Contents): ListedDocument[] {
-  const opened = [...items].sort(([, a], [, b]) => b.openedAtMs - a.openedAtMs)
+  const listed = [...items].filter(([, item]) => !item.isUnlisted)
+  const opened = listed.sort(([, a], [, b]) => b.openedAtMs - a.openedAtMs)
   const shared = unopened.toReversed().map((share) => [share.document, share] as const)
   return [...shared, ...opened].map(([id, item]: readonly [string, Partial<CatalogueItem>]) => ({
     id,

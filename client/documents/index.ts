@@ -138,7 +138,7 @@ async function load(
   settings: Settings,
   { access, seed }: Awaited<ReturnType<typeof findAccess>>,
 ) {
-  const { url, doc, initial, schema } = settings
+  const { url, doc, initial, schema, listed } = settings
   const documents = OpenDocuments.of(host)
   const first = initial && !url ? { initial: () => initialUpdate(host.suite.hash, initial) } : {}
   const replica = await documents.load(access, { doc, schema, ...first })
@@ -146,7 +146,7 @@ async function load(
   const note = () => {
     const bytes = replica.device.rows.reduce((sum, { update }) => sum + update.length, 0)
     if (replica.membership.slot && !['removed', 'refused'].includes(replica.log.problem ?? ''))
-      documents.note(access, { ...item, bytes, isRemoved: false, isUnopened: false })
+      documents.note(access, { ...item, bytes, isUnlisted: !listed, isRemoved: false, isUnopened: false })
   }
   return { access, replica, note }
 }
@@ -258,11 +258,12 @@ function syncLater(documents: OpenDocuments, delayMs = FIRST_SYNC_MS): void {
 }
 
 function checkArguments(nameOrUrl: string, options: DocumentOptions) {
-  checkOptions('openDocument', options, ['password', 'doc', 'initial', 'version', 'timeoutMs', 'signal'])
+  const known = ['password', 'doc', 'initial', 'version', 'listed', 'timeoutMs', 'signal']
+  checkOptions('openDocument', options, known)
   if (typeof nameOrUrl !== 'string' || nameOrUrl === '')
     throw new TypeError('openDocument: expected a name or a URL, as a non-empty string')
   const url = parseUrl(nameOrUrl)
-  const { password, doc = new Y.Doc(), initial, version: schema = 0 } = options
+  const { password, doc = new Y.Doc(), initial, version: schema = 0, listed = true } = options
   // Reject `password: undefined`, which would silently open a private document instead of the shared one.
   if ('password' in options && (typeof password !== 'string' || password === '' || url !== undefined))
     throw new TypeError(
@@ -274,7 +275,8 @@ function checkArguments(nameOrUrl: string, options: DocumentOptions) {
     throw new TypeError('openDocument: initial must be a function')
   if (!Number.isInteger(schema) || schema < 0 || schema > 0xffff)
     throw new RangeError('openDocument: version must be a whole number from 0 to 65535')
-  return { url, password, doc, initial, schema }
+  if (typeof listed !== 'boolean') throw new TypeError('openDocument: listed must be a boolean')
+  return { url, password, doc, initial, schema, listed }
 }
 
 /**

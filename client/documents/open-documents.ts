@@ -83,6 +83,8 @@ export interface CatalogueNote {
   readonly sharedBy?: string
   /** True for a share that was moved to a new identity, until the user opens it. */
   readonly isUnopened?: boolean
+  /** True if the application keeps the document out of its lists. It is still synced in the background, and moved to a new identity. */
+  readonly isUnlisted?: boolean
 }
 
 export class OpenDocuments {

@@ -196,6 +196,7 @@ class ChannelRouter implements MessageRouter {
       timeoutMs: Math.max(1, Math.ceil(deadlineMs - nowMs())),
       signal,
       closed: this.#host.signal,
+      late: () => lookupFailed(userId, this.#host.edge.problem),
     }
     return within(`looking up the user '${userId}'`, limits, async () => {
       await this.#host.allOpen
@@ -203,7 +204,9 @@ class ChannelRouter implements MessageRouter {
         if (this.#mail === undefined) throw this.#unavailable(userId)
         return await this.#mail.users.peerOf(userId, isFresh)
       } catch (error) {
-        return (!isFresh && this.#port.endpointOf(to)?.id) || Promise.reject(error)
+        const isOutage = error instanceof WaypostError && error.code === 'edge-unreachable'
+        const problem = isOutage ? lookupFailed(userId, error) : error
+        return (!isFresh && this.#port.endpointOf(to)?.id) || Promise.reject(problem)
       }
     })
   }
@@ -266,7 +269,7 @@ class ChannelRouter implements MessageRouter {
       const why = cause ? ` (${cause.message})` : ''
       const problem = `neither the peer ${recipient()} nor its mailbox confirmed the message within ${timeoutMs} ms${why}`
       const hint = 'The client keeps trying, so do not send it again. A `receipt` event reports the outcome.'
-      timeout.reject(new WaypostError('timeout', problem, { hint, cause, messageId: id }))
+      timeout.reject(Object.assign(new WaypostError('timeout', problem, { hint, cause }), { messageId: id }))
       // If the client was closed, the message is still in the outbox, so it has not failed.
       this.#continue(
         sending,
@@ -350,7 +353,7 @@ class ChannelRouter implements MessageRouter {
     if (to === this.#host.self.id) return
     const progress = this.#progress.get(`${to} ${id}`) ?? {}
     this.#progress.set(`${to} ${id}`, progress)
-    // The application learns the message's id from `send()`, so let the code that awaits that call run first.
+    // The application may take the message's id from the result of `send()`, so let the code that awaits that call run first.
     progress.ready ??= Promise.allSettled([progress.call])
       .then(() => sleep(0))
       .then(() => progress.userId ?? this.#mail?.users.recipientOf(to as PeerId))
@@ -361,6 +364,14 @@ class ChannelRouter implements MessageRouter {
     const states = before === undefined && state === 'read' ? (['delivered', state] as const) : [state]
     for (const state of states) this.#port.emitReceipt({ id, to, userId, state }, progress.channel)
   }
+}
+
+/** This is not a `timeout` even if the time has run out, because after a `timeout` the application expects a receipt. */
+function lookupFailed(userId: string, cause: Error | undefined): WaypostError {
+  const why = cause?.message ?? 'the time ran out'
+  const problem = `the message was not sent, because the user '${userId}' could not be looked up (${why})`
+  const hint = 'Send it again later. To write to a user while offline, call `findUser()` once while online.'
+  return new WaypostError('edge-unreachable', problem, { cause, hint })
 }
 
 /**

@@ -25,14 +25,8 @@ function App() {
 }
 
 function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void }) {
-  // A refused token does not close the client, because it may concern only one room. From our server, 401 means that the login has ended.
-  const [hasLoginEnded, setLoginEnded] = useState(false)
   const [waypost, { state, error, retry, signOut: deleteData }] = useWaypost('/edge', {
-    token: async () => {
-      const response = await fetch('/api/token')
-      setLoginEnded(response.status === 401)
-      return response
-    },
+    token: () => fetch('/api/token'),
     identity: { name: login.userId, secret: () => fetch('/api/identity-secret') },
   })
   const [signOut, signingOut] = useAction(async (discardUnsent: boolean) => {
@@ -40,6 +34,7 @@ function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void })
     await api('POST', '/api/logout')
     onSignedOut()
   })
+  const hasLoginEnded = error?.code === 'not-allowed'
   const isRemoved = error?.code === 'device-removed'
   const [signInAgain, signingIn] = useAction(async () => {
     if (!isRemoved) return onSignedOut()
@@ -59,7 +54,6 @@ function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void })
       {isRemoved && (
         <p className="muted">Signing in again deletes any changes that this device has not sent.</p>
       )}
-      {hasLoginEnded && !error && <p className="muted">Your login on this device has ended.</p>}
       {isOver && (
         <button type="button" className="primary" disabled={signingIn.isPending} onClick={signInAgain}>
           Sign in again

@@ -1,7 +1,7 @@
 // Direct messages. They are mail, so they reach all of a user's devices, online or not. Mail keeps no history, so we file each message in a
 // private document, which is the same on each of the user's devices.
 import { useEffect } from 'react'
-import { type Waypost, WaypostError } from 'waypost'
+import type { Waypost, WaypostError } from 'waypost'
 import { useChannel, useContent, useDocument, useListener } from 'waypost/react'
 import { person } from './team.ts'
 import { Composer, Heading, type Message, Messages, Problem, useAction } from './ui.tsx'
@@ -11,11 +11,10 @@ interface DirectMessage extends Message {
   readonly partner: string
 }
 
-const ATTEMPTS_MAX = 20
 const RECEIPTS = { delivered: 'Delivered', read: 'Delivered', failed: 'Not delivered' }
 
 export function useDirectMessages(waypost: Waypost, me: string) {
-  const [history, { error }] = useDocument(waypost, 'direct-messages')
+  const [history, { error }] = useDocument(waypost, 'direct-messages', { listed: false })
   const [mail] = useChannel<string>(waypost, history && 'direct-messages') // Mail waits until the history is open.
   const stored = history?.doc.getMap<DirectMessage>('messages')
   const notes = history?.doc.getMap<string>('notes')
@@ -29,23 +28,16 @@ export function useDirectMessages(waypost: Waypost, me: string) {
   })
   useListener(mail, 'receipt', ({ id, state }) => void notes?.set(`${me} ${id}`, RECEIPTS[state]))
 
-  /** Resolves to the message's id. The timeout is short, so that a message that is written offline appears soon. */
-  const post = async (userId: string, text: string, attempt = 1): Promise<string | undefined> => {
-    try {
-      return (await mail?.send(text, { to: { userId }, timeoutMs: 1_500 }))?.id
-    } catch (error) {
-      if (!(error instanceof WaypostError)) throw error
-      // With an id, the message stays in the outbox, even across a reload, and its receipt comes later.
-      if (error.messageId) return error.messageId
-      // Without one, the client was still looking up the user and has sent nothing, so we can safely try again.
-      if (error.code === 'timeout' && attempt < ATTEMPTS_MAX) return post(userId, text, attempt + 1)
-      throw new Error(`“${text}” was not sent: ${error.message}`, { cause: error })
-    }
-  }
   const send = async (userId: string, text: string) => {
-    const sentAt = Date.now()
-    const id = await post(userId, text)
-    stored?.set(`${me} ${id}`, { id: `${me} ${id}`, from: me, partner: userId, text, sentAt })
+    if (mail === undefined) return
+    const sending = mail.send(text, { to: { userId } })
+    const key = `${me} ${sending.id}`
+    stored?.set(key, { id: key, from: me, partner: userId, text, sentAt: Date.now() })
+    await sending.catch((error: WaypostError) => {
+      if (error.messageId) return // The call has timed out, but the message stays in the outbox, even across a reload, and its receipt comes later.
+      notes?.set(key, RECEIPTS.failed)
+      throw error
+    })
   }
 
   const all = useContent(history, () =>

@@ -24,7 +24,7 @@ export function Workspace({ waypost, login, signOut, signingOut }: Props) {
   const { view, target } = useRoute()
   const [isMenuOpen, setMenuOpen] = useState(false)
   const [room, { state, error, retry }] = useRoom<Presence>(waypost, 'team', { presence: { device } })
-  const [chat, chatStatus] = useDocument(waypost, 'chat', { password: login.chatPassword })
+  const [chat, chatStatus] = useDocument(waypost, 'chat', { password: login.chatPassword, listed: false })
   const documents = usePages(waypost)
   const messages = useDirectMessages(waypost, login.userId)
   const [transfers, sendFile] = useTransfers(room?.channel('files'))
@@ -137,7 +137,7 @@ function Teammate({ room, userId }: { room: Room<Presence> | undefined; userId: 
   )
 }
 
-/** The chat and the direct messages are documents too. This prefix tells the pages that users write apart from them. */
+/** With this prefix, a page that a user calls 'direct-messages' does not open the history of that name. */
 const PAGE = 'pages/'
 
 function usePages(waypost: Waypost) {

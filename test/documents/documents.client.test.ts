@@ -210,6 +210,14 @@ it('background sync uploads the edits of closed documents, and downloads them to
   for (const { url } of listed) expect(text(await openDocument(phone, url))).toBe('offline')
 })
 
+it('a document that is opened with `listed: false` stays off the list', async () => {
+  const first = await client('ada')
+  await openDocument(first, 'shown')
+  await openDocument(first, 'history', { listed: false })
+  expect((await listDocuments(first)).map((each) => each.name)).toEqual(['shown'])
+  await expect(openDocument(first, 'history', { listed: 0 as never })).rejects.toThrow(TypeError)
+})
+
 it('a device that is out of space deletes fully synced closed documents, but never unsent edits', async () => {
   const waypost = await client('ada')
   const closed = await openDocument(waypost, 'closed')

@@ -130,7 +130,7 @@ it('shows the chat history to devices that sign in later, and cursors at the sam
 it("delivers a direct message to each of Bob's devices once, although one is offline, and shows the receipt", async () => {
   await goOffline(bobPhone)
   await goTo(adaLaptop, 'Bob')
-  adaLaptop.network.slowDown({ delayMs: 1_000 }) // Looking Bob up now takes longer than the example's `timeoutMs`.
+  adaLaptop.network.slowDown({ delayMs: 1_000 }) // The message appears while Bob is still being looked up.
   await write(adaLaptop, 'Message Bob', 'Lunch at noon?')
   await shows(adaLaptop, 'Lunch at noon?')
   adaLaptop.network.recover()
@@ -267,6 +267,18 @@ it('resumes a file of 200 MB after an outage and after a reload of the recipient
   ])
   expect(sha256(readFileSync(await download.path()))).toBe(sha256(readFileSync(path)))
   await shows(adaLaptop, /· Sent/)
+})
+
+it('asks Ada to sign in again once her login has ended, and keeps her data', async () => {
+  await adaLaptop.page.context().clearCookies()
+  await adaLaptop.page.reload()
+  await shows(adaLaptop, 'The login has ended')
+  await looksRight(adaLaptop, 'login-ended')
+  await button(adaLaptop, 'Sign in again').click()
+  await button(adaLaptop, 'Continue as Ada').click()
+  await hasStatus(adaLaptop, 'Online')
+  await goTo(adaLaptop, 'Bob')
+  await shows(adaLaptop, 'Lunch at noon?')
 })
 
 it('has thrown no error in any page', () => expect(pageErrors).toEqual([]))

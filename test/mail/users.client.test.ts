@@ -10,7 +10,7 @@ import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
-import { CLOSED, withAccess } from '../support/tokens.ts'
+import { CLOSED, TokenEndpoint, withAccess } from '../support/tokens.ts'
 import { newUser, openUser, withOutage } from '../support/users.ts'
 
 let edge: LocalEdge
@@ -77,8 +77,8 @@ it.for(['relay', 'mailbox'])(
     const beforeMs = Date.now()
     const sending = ada.dm.send('Hi', { to: bob.user })
     const afterMs = Date.now()
-    const { id, ...rest } = await sending
-    expect([rest.via, ada.receipts]).toEqual([via, []])
+    const { id } = sending
+    expect([await sending, ada.receipts]).toEqual([{ id, via }, []])
     const expected = [{ text: 'Hi', from: ada.contact, id, via, sentAt: expect.any(Date) }]
     await expect.poll(() => [bob.received, second.received]).toEqual([expected, expected])
     expect(bob.received[0]!.sentAt.getTime()).toBeGreaterThanOrEqual(beforeMs)
@@ -97,11 +97,34 @@ it('an offline reply is queued for a user whose message came through a room', as
   await expect.poll(() => hostOf(bob.waypost, 'users').storage.list('userId/')).toHaveLength(1)
   await bob.waypost.close()
   const offline = await openUser(edge.url, bob.user.userId, 1, withOutage)
-  expect(await codeOf(offline.channel('dm').send('Hello', { to: ada.user, timeoutMs: 500 }))).toBe('timeout')
+  const sending = offline.channel('dm').send('Hello', { to: ada.user, timeoutMs: 500 })
+  const { id } = sending
+  await expect(sending).rejects.toMatchObject({ code: 'timeout', messageId: id })
   await offline.close()
-  await open(bob.user.userId)
-  await expect.poll(ada.texts).toEqual(['Hello'])
+  const again = await open(bob.user.userId)
+  await expect.poll(() => ada.received).toMatchObject([{ text: 'Hello', id }])
+  await expect.poll(() => again.states(id)).toContain('read')
 })
+
+it.for([
+  ['the device is offline', false, withOutage, 30_000, 'this device is offline'],
+  ['the token server is down', true, withOutage, 30_000, 'token() failed: Failed to fetch'],
+  ['the lookup outlasts timeoutMs', true, { token: new TokenEndpoint('hangs').token }, 500, ''],
+] as const)(
+  'mail to a user who cannot be looked up is reported as not sent if %s',
+  async ([, onLine, options, timeoutMs, cause]) => {
+    const userId = newUser('ada')
+    await (await openUser(edge.url, userId)).close()
+    Object.assign(navigator, { onLine })
+    onTestFinished(() => void Reflect.deleteProperty(navigator, 'onLine'))
+    const dm = (await openUser(edge.url, userId, 1, options)).channel('dm')
+    await expect(dm.send('Hi', { to: { userId: 'bob' }, timeoutMs })).rejects.toMatchObject({
+      code: 'edge-unreachable',
+      message: expect.stringContaining(`not sent, because the user 'bob' could not be looked up (${cause}`),
+      hint: expect.stringContaining('findUser'),
+    })
+  },
+)
 
 it('a message to one tab gets receipts, and so does one whose send() has timed out', async () => {
   const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])

@@ -3,6 +3,7 @@
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
+import { runInNewContext } from 'node:vm'
 import { expect, it, onTestFinished } from 'vitest'
 import { Project } from '../../cli/project.ts'
 import { hashedFolders, prepareSite } from '../../cli/site.ts'
@@ -57,4 +58,32 @@ it('changes sw.js when a script without a content hash changes', () => {
     prepared({ 'index.html': '<script src="a.js"></script>', 'a.js': script })['sw.js']
   expect(workerWith('1')).toContain('["/","/a.js"]')
   expect(workerWith('1')).not.toBe(workerWith('2'))
+})
+
+it.each([
+  [200, 'network'],
+  [404, 'network'],
+  [500, 'network'],
+  [502, 'cache'],
+  [503, 'cache'],
+  [504, 'cache'],
+  ['no answer', 'cache'],
+])('if the server gives %s, sw.js serves pages and scripts from the %s', async (status, source) => {
+  const origin = 'https://app.example'
+  const listeners: Record<string, (event: object) => void> = {}
+  runInNewContext(prepared({ 'index.html': '<script src="a.js"></script>', 'a.js': '' })['sw.js'] ?? '', {
+    URL,
+    location: { origin },
+    addEventListener: (name: string, listener: () => void) => Object.assign(listeners, { [name]: listener }),
+    caches: { match: async () => new Response('cache') },
+    fetch: async () =>
+      typeof status === 'number'
+        ? new Response('network', { status })
+        : Promise.reject(new TypeError(status)),
+  })
+  for (const path of ['/', '/rooms/7', '/a.js']) {
+    const request = { method: 'GET', url: origin + path, mode: path === '/a.js' ? 'no-cors' : 'navigate' }
+    const response = await new Promise<Response>((respondWith) => listeners.fetch?.({ request, respondWith }))
+    expect(await response.text()).toBe(source)
+  }
 })

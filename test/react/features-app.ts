@@ -85,7 +85,17 @@ function Devices({ edge, name = '' }: Props) {
   return button(text, () => signOut({ discardUnsent: true }).then(retry))
 }
 
-const COMPONENTS = { Notes, News, Owner, Failing, Account, Devices }
+/** Opens nothing but the client, which must notice by itself that the login has ended. */
+function Login({ edge, name = '' }: Props) {
+  const [waypost, { error, retry }] = hooks.useWaypost(edge, {
+    token: () => fetch('/token'),
+    identity: { name, secret: () => fetch('/secret') },
+  })
+  const [isOnline] = hooks.useStatus(waypost, ({ online }) => online)
+  return button(`${isOnline} ${error?.code}`, retry)
+}
+
+const COMPONENTS = { Notes, News, Owner, Failing, Account, Devices, Login }
 
 /** Renders a component `count` times. */
 export function render(component: keyof typeof COMPONENTS, props: Props, count = 1): void {

@@ -133,6 +133,28 @@ describe('a component', { tags: ['slow'] }, () => {
     await page.click('button')
     await shows('true 2')
   })
+
+  it('tells an ended login from an outage, and connects again once the user has logged in', async () => {
+    const closed = await LocalEdge.start({ vars: CLOSED })
+    onTestFinished(() => closed.stop())
+    const userId = newUser('ada')
+    const { page, render, shows } = await open(closed.url)
+    let status = 200
+    await page.route('**/token', async (route) =>
+      route.fulfill({ status, body: await createToken(TOKEN_SECRET, { userId }) }),
+    )
+    await page.route('**/secret', async (route) => route.fulfill({ body: await secretOf(userId) }))
+    await render('Login', userId)
+    await shows('true undefined')
+    await render('Login', userId, 0)
+    await shows()
+    status = 401
+    await render('Login', userId)
+    await shows('false not-allowed')
+    status = 200
+    await page.click('button')
+    await shows('true undefined') // Only the mailbox has a socket, so mail works again.
+  })
 })
 
 it('waypost/react loads Yjs and the other optional features only on demand', async () => {

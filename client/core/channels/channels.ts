@@ -288,25 +288,26 @@ export class Channels<From extends Contact> {
     return true
   }
 
-  async #send(
-    channel: string,
-    message: unknown,
-    options: SendOptions & { readonly to?: To } = {},
-  ): Promise<Receipt> {
-    checkSendOptions('send', options, this.#owner.extraSendOptions)
-    this.#owner.checkRight(options.to)
-    const counted = Number(options.reliable !== false && !isReservedChannel(channel))
-    const isForAllEndpoints = !(options.to as Partial<Endpoint> | undefined)?.connectionId
+  /** The id is made first, so that the caller has it at once. Invalid options, even null, must reject the promise instead of throwing. */
+  #send(channel: string, message: unknown, options: SendOptions & { readonly to?: To } = {}) {
+    const counted = Number(options?.reliable !== false && !isReservedChannel(channel))
+    const isForAllEndpoints = !(options?.to as Partial<Endpoint> | undefined)?.connectionId
     const id = newMessageId(Number(isForAllEndpoints) + (this.#owner.wantsReceipts ? 2 * counted : 0))
-    const bytes = encodeCbor([this.#owner.room, channel, id, message], 'message')
-    checkSize('send', bytes, options)
-    this.unsent += counted
-    const sending = this.#transmit(channel, bytes, options, id, channel)
-    this.#owner.tracer?.traceMessage?.(channel, id, sending)
-    const via = await sending.finally(() => {
-      this.unsent -= counted
-    })
-    return { id: toBase64url(id), via }
+    const idText = toBase64url(id)
+    const send = async (): Promise<Receipt> => {
+      checkSendOptions('send', options, this.#owner.extraSendOptions)
+      this.#owner.checkRight(options.to)
+      const bytes = encodeCbor([this.#owner.room, channel, id, message], 'message')
+      checkSize('send', bytes, options)
+      this.unsent += counted
+      const sending = this.#transmit(channel, bytes, options, id, channel)
+      this.#owner.tracer?.traceMessage?.(channel, id, sending)
+      const via = await sending.finally(() => {
+        this.unsent -= counted
+      })
+      return { id: idText, via }
+    }
+    return Object.assign(send(), { id: idText })
   }
 
   async #request(

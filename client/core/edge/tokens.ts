@@ -6,6 +6,9 @@
 // Mail, the list of documents, TURN and most hidden rooms of features all share one token that is not tied to a room, and some of them retry
 // automatically. So a refusal of that token is remembered, and the application's server is not called again until the user may have signed
 // in (see `forgetRefusal`).
+//
+// Status 401 concerns the user's login rather than one room, so it also appears in `status().error`. The client stays open, because the user
+// may sign in again, and may have unsent work.
 
 import { documentOf, TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -22,6 +25,10 @@ const TOKEN_TIMEOUT_MS = 15_000
 
 /** `cached` and `fresh` resolve to the suffix that is appended to a pass: a dot, followed by the token in base64url. */
 export class Tokens {
+  /** Set from a response with status 401 until any call succeeds. */
+  loginError: WaypostError | undefined
+  /** Called when `loginError` changes. */
+  onChange = () => {}
   readonly #source: TokenSource
   readonly #last = new Map<string | undefined, string>()
   /** Callers that need the same token at the same time share one call of `token()`. */
@@ -75,6 +82,7 @@ export class Tokens {
       const suffix = `.${toBase64url(utf8(token))}`
       this.#last.set(room, suffix)
       this.#failures.delete(room)
+      this.#setLoginError(undefined)
       return suffix
     } catch (cause) {
       signal.throwIfAborted()
@@ -82,8 +90,16 @@ export class Tokens {
       const error = isRefusal ? cause : failed((cause as Error | undefined)?.message ?? cause, { cause })
       this.#failures.set(room, error)
       if (isRefusal) this.#last.delete(room)
+      if (error.cause instanceof Response && error.cause.status === 401) this.#setLoginError(error)
       throw error
     }
+  }
+
+  #setLoginError(cause: WaypostError | undefined): void {
+    if (!cause === !this.loginError) return
+    const hint = 'Ask the user to sign in, and then connect again.'
+    this.loginError = cause && new WaypostError('not-allowed', 'the login has ended', { cause, hint })
+    this.onChange()
   }
 
   async #read(room: string | undefined): Promise<string> {
@@ -108,6 +124,9 @@ async function tokenIn(response: Response): Promise<string> {
 }
 
 function failed(why: unknown, options?: ErrorOptions): WaypostError {
+  // Without a network, `token()` is merely the first request that fails.
+  if (globalThis.navigator?.onLine === false)
+    return new WaypostError('edge-unreachable', 'this device is offline', options)
   const hint = 'Check the server that issues your tokens.'
   return new WaypostError('edge-unreachable', `token() failed: ${why}`, { ...options, hint })
 }

@@ -20,7 +20,6 @@ export const HINTS = {
   'queue-full': 'Await each `send` before the next.',
   'peer-unreachable': 'Only `waypost.channel().send` reaches offline peers, and both need an `identity`.',
   declined: 'The peer rejected the request, or could not answer it.',
-  'not-found': 'It may not exist yet, or its peers may be offline.',
   'storage-failed': 'Check that the disk has space and that storage is permitted. `cause` has the details.',
   unverified: 'A peer sent data that failed verification. Ask another peer.',
   'identity-replaced': 'Connect again, which calls `secret()` again.',
@@ -28,7 +27,8 @@ export const HINTS = {
 
 /** Codes that only documents, streams and other features report. Each such error brings its own hint, so that other pages do not download the text. */
 type DocumentCode = 'removed' | 'read-only' | 'damaged' | 'checkpoint-mismatch' | 'internal'
-type LazyCode = DocumentCode | 'reset' | 'too-few-peers' | 'rejected' | 'mailbox-full' | 'identity-conflict'
+type LazyCode = 'reset' | 'too-few-peers' | 'rejected' | 'mailbox-full' | 'identity-conflict' | 'not-found'
+type SignOutCode = 'signed-out' | 'unsent-work'
 
 export type IdentityCode =
   | 'identity-unknown'
@@ -42,7 +42,7 @@ export type IdentityCode =
   | 'wrong-passphrase'
   | 'backup-damaged'
 
-export type ErrorCode = keyof typeof HINTS | IdentityCode | LazyCode | 'signed-out' | 'unsent-work'
+export type ErrorCode = keyof typeof HINTS | IdentityCode | DocumentCode | LazyCode | SignOutCode
 
 /**
  * A failure that the application may want to handle. Branch on `code`, because the wording of the message can change.
@@ -65,14 +65,14 @@ export class WaypostError extends Error {
   /** How long to wait before trying again, if the edge specified a delay. */
   readonly retryAfterMs: number | undefined
   /** Set when sending mail times out. Later `receipt` events for that message carry this `id`. */
-  readonly messageId: string | undefined
+  declare readonly messageId?: string
   /** Set when a proposal in an agreement is `rejected` or times out. It lists the members who approved, refused, or have not answered. */
   declare readonly tally?: Readonly<Record<'yes' | 'no' | 'missing', readonly string[]>>
 
   constructor(
     code: ErrorCode,
     problem: string,
-    options: { cause?: unknown; retryAfterMs?: number; hint?: string; messageId?: string } = {},
+    options: { cause?: unknown; retryAfterMs?: number; hint?: string } = {},
   ) {
     const { retryAfterMs, hint = HINTS[code as keyof typeof HINTS] } = options
     super(problem, options)
@@ -81,6 +81,5 @@ export class WaypostError extends Error {
     this.code = code
     this.hint = hint
     this.retryAfterMs = retryAfterMs
-    this.messageId = options.messageId
   }
 }

@@ -103,6 +103,22 @@ it.each([
   },
 )
 
+it('status() reports an ended login until token() succeeds again, but not the refusal of one room', async () => {
+  const endpoint = new TokenEndpoint(403)
+  const waypost = await openClient(edge.url, { token: endpoint.token })
+  const errors: unknown[] = []
+  waypost.on('status', ({ error }) => errors.push(error))
+  expect([await codeOf(waypost.join(newRoom())), waypost.status().error]).toEqual(['not-allowed', undefined])
+  endpoint.status = 401
+  expect(await codeOf(waypost.join(newRoom()))).toBe('not-allowed')
+  await expect
+    .poll(() => errors.at(-1))
+    .toMatchObject({ code: 'not-allowed', message: 'the login has ended' })
+  endpoint.status = 200
+  await waypost.join(newRoom())
+  await expect.poll(() => errors.at(-1)).toBeUndefined()
+})
+
 it('a token() that throws not-allowed is called only once, even if the client has several edges', async () => {
   const refusal = new WaypostError('not-allowed', 'your trial has ended')
   const token = vi.fn(() => Promise.reject(refusal))
