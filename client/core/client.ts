@@ -118,7 +118,8 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
       userId: undefined,
       connectionId: parts.identity.connectionId,
       join: (name, options) => this.#join(name, options),
-      channel: (name, options?: ChannelOptions<never>) => this.channels.open(name, options),
+      // `open` is typed for rooms. Without a handle in between, `send()` also has the message's id at once.
+      channel: (name, options?: ChannelOptions<never>) => this.channels.open(name, options) as never,
       block: (peer, isBlocked = true) => block(this, peer, isBlocked),
       signOut: (options) => parts.lifecycle?.signOut(this, options) ?? close(),
       status: () => statusOf(this),
