@@ -4,7 +4,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { clientOf } from '../../../client/core/client.ts'
 import { hostOf } from '../../../client/core/host/feature-registry.ts'
-import type { Room, Waypost } from '../../../client/index.ts'
+import type { Channel, Room, Waypost } from '../../../client/index.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { PASSWORD_SIGNAL } from '../../../protocol/core/crypto/room-password.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
@@ -37,7 +37,7 @@ const sees = (room: Room, names: readonly string[]) =>
 const drops = (waypost: Waypost, reason: string) =>
   expect.poll(() => clientOf(waypost).drops.of(reason), SLOW)
 
-function inboxOf(owner: Pick<Waypost, 'channel'>): unknown[] {
+function inboxOf(owner: { channel(name: string): Pick<Channel, 'on'> }): unknown[] {
   const inbox: unknown[] = []
   owner.channel('chat').on('message', (message) => void inbox.push(message))
   return inbox

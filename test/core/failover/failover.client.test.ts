@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { Edge } from '../../../client/core/edge/edge.ts'
-import type { HandleState, Waypost } from '../../../client/index.ts'
+import type { Channel, HandleState, Waypost } from '../../../client/index.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients.ts'
 import { freePort, LocalEdge } from '../../support/local-edge.ts'
@@ -43,7 +43,7 @@ const isOpen = (waypost: Waypost) =>
   expect.poll(() => reportOf(waypost).mail?.state, { timeout: 20_000 }).toBe('open')
 
 /** Returns an array that collects the channel's messages as they arrive. */
-function messagesOf({ channel }: Pick<Waypost, 'channel'>): unknown[] {
+function messagesOf({ channel }: { channel(name: string): Pick<Channel, 'on'> }): unknown[] {
   const messages: unknown[] = []
   channel('chat').on('message', (message) => void messages.push(message))
   return messages
