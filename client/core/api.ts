@@ -267,6 +267,7 @@ export interface JoinOptions<Presence> extends CallOptions {
   readonly presence?: Partial<Presence>
   /**
    * The first peer in an empty room sets the password. If a later peer has a different one, or none, `join` rejects with `wrong-password`.
+   * Generate it with `crypto.randomUUID()`, because the edge and other peers can test guesses offline.
    */
   readonly password?: string | undefined
 }

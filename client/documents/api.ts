@@ -12,7 +12,7 @@ import type { CallOptions, Handle, HandleEvents, On } from '../core/index.ts'
 export interface DocumentOptions extends CallOptions {
   /**
    * Lets everyone who knows the name and the password read and write. Without a password, the document is
-   * private until you invite others.
+   * private until you invite others. Generate it with `crypto.randomUUID()`, because the edge can test guesses offline.
    */
   readonly password?: string
   /** Your own Y.Doc. Its content is merged into the document. */

@@ -18,7 +18,7 @@ import type {
 export interface TopicOptions<Message> extends ChannelOptions<Message>, CallOptions {
   /**
    * Encrypts the messages. The same name with a different password is a different topic. Without a password,
-   * the edge and every subscriber can read the messages.
+   * the edge and every subscriber can read the messages. Generate it with `crypto.randomUUID()`, because the edge can test guesses offline.
    */
   readonly password?: string
   /**

@@ -5,7 +5,7 @@ import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { isPosition, type Position } from '../../../protocol/core/room/delivery/messages.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Contact, SendOptions, To, Via } from '../api.ts'
+import type { Contact, Peer, SendOptions, To, Via } from '../api.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { Extensions } from '../extensions.ts'
 import type { Handling } from '../link/peer-link.ts'
@@ -52,6 +52,16 @@ export interface ReceivedMessage {
   readonly via: Via
   readonly size: number
   readonly handling: Handling
+}
+
+/** An incoming message, stream or call that can only be processed once its sender is a member. */
+export interface Arrival {
+  readonly from: Endpoint
+  readonly bytes: number
+  /** True if the sender's `join` event must be emitted before this item is processed. */
+  readonly followsJoin: boolean
+  proceed(sender: { readonly endpoint: Endpoint; readonly peer: Peer<object> }): void
+  refuse(reason: Rejection): void
 }
 
 export interface ChannelMessage<From> extends ReceivedMessage {

@@ -4,7 +4,7 @@ import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { lacks } from '../../../protocol/core/room/client/roster.ts'
-import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
+import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Contact, Fields, Peer } from '../api.ts'
 import type { Endpoint, WaypostStream } from '../base/types.ts'
 import type { ClientParts } from '../client-parts.ts'
@@ -15,6 +15,7 @@ import { LinkStreams } from '../streams/link-streams.ts'
 import type { PeerStream, Remote } from '../streams/stream.ts'
 import type { Channels } from './channels.ts'
 import { Downloads } from './files/receive.ts'
+import type { Arrival } from './messages.ts'
 import { type IncomingStream, notConnectedError, receiveStream } from './transfers.ts'
 import { passToChannel } from './waiting-streams.ts'
 
@@ -28,11 +29,23 @@ export type StreamHandler = (stream: WaypostStream, from: Endpoint) => void
 
 interface StreamsRoom {
   readonly channels: Channels<Peer<Fields>>
-  admitContent(
-    from: Endpoint,
-    receive: (peer: Peer<Fields>) => void,
-    refuse: (reason: Rejection) => void,
-  ): void
+  readonly everyone: readonly Endpoint[]
+  admit(arrival: Arrival): void
+}
+
+/** Calls `receive` for a stream or a call once its sender is a member with the right to send. */
+export function admitContent(
+  room: StreamsRoom,
+  from: Endpoint,
+  receive: (peer: Peer<Fields>) => void,
+  refuse: Arrival['refuse'],
+): void {
+  const proceed: Arrival['proceed'] = ({ endpoint, peer }) => {
+    if (lacks(endpoint, DENIED.send)) refuse('not-allowed')
+    else if (room.everyone.includes(endpoint)) receive(peer as Peer<Fields>)
+    else refuse('not-in-room')
+  }
+  room.admit({ from, bytes: 0, followsJoin: true, proceed, refuse })
 }
 
 export interface StreamsOwner {
@@ -80,7 +93,8 @@ export class Streams {
     if (links.blocked.has(from.id)) stream.refuse('not-a-member')
     // The sender may not have been announced as a member yet. In that case, the room holds the stream until the announcement.
     else if (view !== undefined)
-      view.admitContent(
+      admitContent(
+        view,
         from,
         (peer) => passToChannel(view.channels, incoming, peer),
         (reason) => stream.refuse(reason === 'not-allowed' ? reason : 'not-a-member'),

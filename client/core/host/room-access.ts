@@ -3,6 +3,7 @@
 import type { Fields, Peer, Room, RoomEvents, Waypost } from '../api.ts'
 import type { Listeners } from '../base/listeners.ts'
 import type { Endpoint } from '../base/types.ts'
+import { admitContent } from '../channels/stream-router.ts'
 import { clientOf, type WaypostClient } from '../client.ts'
 
 export interface RoomAccess {
@@ -60,7 +61,9 @@ export function roomAccess(client: WaypostClient, name: string, isOpen = true): 
       client.rooms.get(name)?.connection.machine.roster.requireRight(client.parts.identity, 'send'),
     exclude: (isExcluded) => view?.refilter(isExcluded),
     emitFrom: (member, emit) =>
-      view?.admitContent(
+      view &&
+      admitContent(
+        view,
         member,
         (peer) => emit(view.shared, peer),
         () => client.dropped('not-allowed'),

@@ -6,7 +6,7 @@ import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { BroadcastReport, EndReason } from '../../../protocol/core/room/client/machine.ts'
 import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { makeHello } from '../../../protocol/core/session/handshake/initiator.ts'
-import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
+import { PASSWORD_MARK, PRESENCE_CERTIFICATE } from '../../../protocol/core/wire/frame-registry.ts'
 import type { HandleState } from '../api.ts'
 import { nowMs, setAlarm } from '../base/clock.ts'
 import { loadFailed } from '../base/lazy-code.ts'
@@ -35,10 +35,11 @@ export interface RoomObserver {
   reachChanged(member: KnownMember): void
   /** The member's entry in the roster changed. */
   described(member: KnownMember): void
+  receiveCertificate(member: KnownMember, payload: Uint8Array): void
   /** If the room closed although we did not leave it, `error` is the cause. */
   stateChanged(state: HandleState, error?: WaypostError): void
   readonly delivery: {
-    receiveFrame(member: string, payload: Uint8Array): void
+    receiveFrame(member: KnownMember, payload: Uint8Array): void
     report(report: BroadcastReport): void
     end(error: WaypostError): void
   }
@@ -152,9 +153,8 @@ export class ActiveRoom {
   }
 
   #timeoutError(): WaypostError {
-    const { machine, problem, edge } = this.connection
-    if (machine.state !== 'joined') return roomErrorOf('unreachable', this.name, problem, edge)
-    return new WaypostError('timeout', `the members of '${this.name}' did not confirm the password`)
+    const { listener, problem, edge } = this.connection
+    return listener.delayError ?? roomErrorOf('unreachable', this.name, problem, edge)
   }
 
   /** Leaves the room once our last messages have been delivered and `sending` has settled, or after one second at the latest. */
@@ -231,10 +231,12 @@ export class ActiveRoom {
         this.#view?.reachChanged(member)
       },
       broadcastReported: (report) => this.#view?.delivery.report(report),
-      received: (as, { connectionId }, payload) => {
-        if (as === 'relay') return links.all.get(connectionId)?.relayed(this.connection, payload)
-        if (as === 'signal') return links.all.get(connectionId)?.signalled(payload)
-        this.#view?.delivery.receiveFrame(connectionId, payload.slice())
+      received: (as, member, payload) => {
+        const link = links.all.get(member.connectionId)
+        if (as === 'relay') return link?.relayed(this.connection, payload)
+        if (payload[0] === PRESENCE_CERTIFICATE) return this.#view?.receiveCertificate(member, payload)
+        if (as === 'signal') return link?.signalled(payload)
+        this.#view?.delivery.receiveFrame(member, payload)
       },
       dropped,
       ended: (end, cause, edge) => {

@@ -7,6 +7,7 @@
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import {
   PASSWORD_NONCE_BYTES,
   PASSWORD_SIGNAL,
@@ -101,6 +102,12 @@ class PasswordFilter implements RoomListener {
     this.#listener = room.connection.listener
     this.#isRejoin = hasJoinedBefore.has(owner)
     hasJoinedBefore.add(owner)
+  }
+
+  get delayError(): WaypostError | undefined {
+    const { machine, name } = this.#room.connection
+    if (machine.state !== 'joined') return undefined
+    return new WaypostError('timeout', `the members of '${name}' did not confirm the password`)
   }
 
   entered(): void {

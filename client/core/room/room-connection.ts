@@ -21,6 +21,8 @@ import { type Relay, RelayPath } from '../link/relay-path.ts'
 export interface RoomListener {
   /** The members that have proved that they know the password. Undefined in a room without a password. */
   readonly proven?: Iterable<KnownMember>
+  /** Set while the socket is in the room but the listener is holding up the join. */
+  readonly delayError?: WaypostError | undefined
   entered(again: boolean): void
   interrupted(): void
   /** `hello` is the joining member's first handshake message. */

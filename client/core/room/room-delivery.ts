@@ -124,7 +124,7 @@ export class RoomDelivery {
   added(endpoint: KnownMember): void {
     const member = endpoint.connectionId
     this.#members.set(member, endpoint)
-    void this.#broadcasts?.then((broadcasts) => broadcasts?.arrived(member))
+    void this.#broadcasts?.then((broadcasts) => broadcasts?.arrived(endpoint))
     this.#outbox.dispatch({ kind: 'added', member })
     if (endpoint.joinedWhileOffline) this.#inbox.dispatch({ kind: 'joinedWhileOffline', member })
   }
@@ -343,7 +343,7 @@ export class RoomDelivery {
     void this.#broadcasts.then((broadcasts) => broadcasts?.drain()).then(dispatch)
   }
 
-  receiveFrame(member: string, payload: Uint8Array): void {
+  receiveFrame(member: Endpoint, payload: Uint8Array): void {
     if (this.#isReceiving)
       void this.openBroadcasts().then((broadcasts) => broadcasts?.receive(member, payload))
   }
@@ -377,7 +377,7 @@ export class RoomDelivery {
   /** Resolves to undefined if the room has ended before the code has loaded. */
   openBroadcasts(): Promise<Broadcasts | undefined> {
     if (this.#broadcasts !== undefined) return this.#broadcasts
-    const members = [...this.#members.keys()] // Later changes are applied when the code has loaded.
+    const members = [...this.#members.values()] // Later changes are applied when the code has loaded.
     this.#broadcasts = loadPersistently(
       () => import('./broadcasts.ts'),
       () => this.#hasEnded,
@@ -389,9 +389,7 @@ export class RoomDelivery {
           const message = this.#decode(from, bytes)
           if (message !== undefined) this.#listener.receive({ ...message, via: 'relay' })
         },
-        lost: (member) => {
-          if (this.#members.has(member)) this.#inbox.dispatch({ kind: 'frameLost', member })
-        },
+        lost: (member) => this.#members.has(member) && this.#inbox.dispatch({ kind: 'frameLost', member }),
       }),
     )
     return this.#broadcasts

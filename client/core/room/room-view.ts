@@ -1,7 +1,7 @@
 // Implements the public `Room` interface. This class makes no decisions about members itself: it is a view of the membership machine
 // (protocol/core/room/membership/machine.ts), and leaves the ordering and repair of messages to room-delivery.ts.
 //
-// A received message passes through three stages. `#admit` holds it until its sender is a member, the inbox holds it until all earlier
+// A received message passes through three stages. `admit` holds it until its sender is a member, the inbox holds it until all earlier
 // messages have been delivered, and `#deliver` hands it to its channel.
 
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
@@ -15,7 +15,7 @@ import {
   MembershipMachine,
   type Reach,
 } from '../../../protocol/core/room/membership/machine.ts'
-import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
+import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Handle, HandleState, Peer, PeerState, Room, RoomEvents, To, Via } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import { OpenHandle, Shared } from '../base/handles.ts'
@@ -25,6 +25,7 @@ import { checkOptions } from '../base/options.ts'
 import { addressOf, belongsTo, contactOf, type Endpoint } from '../base/types.ts'
 import { Channels, isReservedChannel } from '../channels/channels.ts'
 import {
+  type Arrival,
   type ChannelOwner,
   type OwnerSendOptions,
   type ReceivedMessage,
@@ -76,16 +77,6 @@ interface Member<Presence extends object> {
   /** The member's user and rights when the snapshot was made. */
   access?: Endpoint['access']
   receivedAtMs: number
-}
-
-/** An incoming message, stream or call that can only be processed once its sender is a member. */
-interface Arrival {
-  readonly from: Endpoint
-  readonly bytes: number
-  /** True if the sender's `join` event must be emitted before this item is processed. */
-  readonly followsJoin: boolean
-  proceed(): void
-  refuse(reason: Rejection): void
 }
 
 export class RoomView<Presence extends object> implements ChannelOwner, RoomObserver {
@@ -269,9 +260,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   #perform(effect: MembershipEffect<Arrival>): void {
-    if (effect.kind === 'release') return this.#admit(effect.message)
+    if (effect.kind === 'release') return this.admit(effect.message)
     if (effect.kind === 'refuse') return effect.message.refuse(effect.reason)
-    if (effect.kind === 'publishPresence') return void this.#publish()
+    if (effect.kind === 'publishPresence')
+      return void this.#openRoster().then((roster) => roster?.publish([this.#version, this.#presence]))
     const member = this.#members.get(effect.member)
     if (member === undefined) return // A listener has closed the room.
     const { endpoint } = member
@@ -379,15 +371,15 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     void this.#openRoster().then((roster) => roster?.receive(endpoint, endpoint.metadata.subarray(1)))
   }
 
-  async #publish(): Promise<void> {
-    await (await this.#openRoster())?.publish(encodeCbor([this.#version, this.#presence], 'presence'))
+  receiveCertificate(endpoint: KnownMember, payload: Uint8Array): void {
+    void this.#openRoster().then((roster) => roster?.receiveCertificate(endpoint, payload))
   }
 
   /** Resolves to undefined if the room closes before the code has loaded. */
   #openRoster(): Promise<RosterPresence | undefined> {
     const isClosed = () => this.#state === 'closed'
     this.#roster ??= loadPersistently(() => import('./roster-presence.ts'), isClosed).then((code) =>
-      code?.openRosterPresence(this, this.#client.parts, this.#active.connection, this.channels),
+      code?.openRosterPresence(this, this.#client, this.#active.connection),
     )
     return this.#roster
   }
@@ -397,7 +389,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   receive(message: ReceivedMessage): void {
     const [channel] = message.values
     const isPresence = channel === ''
-    this.#admit({
+    this.admit({
       from: message.endpoint,
       bytes: message.size,
       // Replies and internal channels do not wait for the `join` event, because a peer that joins a large room needs them to publish its
@@ -414,37 +406,27 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   /** Receives either a request to resend lost messages (a repair request) or a sender's status message. */
   receiveRepair(from: Endpoint, value: unknown, bytes: number): void {
     const proceed = () => this.delivery.receiveRepair(from, value)
-    this.#admit({ from, bytes, followsJoin: true, proceed, refuse: () => this.dropped('not-a-member') })
-  }
-
-  /** Calls `receive` for a stream or a call once its sender is a member with the right to send. */
-  admitContent(from: Endpoint, receive: (peer: Peer<Presence>) => void, refuse: Arrival['refuse']): void {
-    const proceed = () => {
-      const { endpoint, peer } = this.#members.get(from.connectionId) as Member<Presence>
-      if (lacks(endpoint, DENIED.send)) refuse('not-allowed')
-      else if (this.#isMember(endpoint.connectionId)) receive(peer)
-      else refuse('not-in-room')
-    }
-    this.#admit({ from, bytes: 0, followsJoin: true, proceed, refuse })
+    this.admit({ from, bytes, followsJoin: true, proceed, refuse: () => this.dropped('not-a-member') })
   }
 
   /** A message can arrive over a link before the edge has announced its sender, so the machine holds such messages until then. */
-  #admit(arrival: Arrival): void {
+  admit(arrival: Arrival): void {
     const { id, connectionId: member } = arrival.from
     if (this.#state === 'closed') return arrival.refuse('not-in-room')
     if (this.#isHidden(arrival.from)) return arrival.refuse('unwanted')
     const state = this.#machine.stateOf(member)
+    const known = this.#members.get(member)
     // If the edge has not announced the sender, our socket may be dead.
     if (state === undefined) this.#active.connection.dispatch({ kind: 'suspected' })
     if (state === undefined || (state === 'arriving' && arrival.followsJoin))
       this.#dispatch({ kind: 'hold', member, message: arrival, bytes: arrival.bytes })
-    else if (this.#members.get(member)?.endpoint.id === id) arrival.proceed()
+    else if (known?.endpoint.id === id) arrival.proceed(known)
     else arrival.refuse('not-in-room')
   }
 
   #deliver(message: ReceivedMessage): void {
     const member = this.#members.get(message.endpoint.connectionId)
-    if (member === undefined) return reject(this, message, 'not-in-room')
+    if (member?.endpoint.id !== message.endpoint.id) return reject(this, message, 'not-in-room')
     if (this.#isHidden(member.endpoint)) return reject(this, message, 'unwanted')
     // A member without the right to send may still answer requests, and request the presence key.
     const [channel] = message.values

@@ -18,7 +18,7 @@ export type DropReason =
   // Handshakes
   | 'not-a-key' // an invalid encapsulation key or ciphertext
   | 'wrong-peer' // a different peer answered
-  | 'signature' // the signature does not match the key and the transcript
+  | 'signature' // a handshake, broadcast or presence has an invalid signature
   | 'mac' // a request to add a path has the wrong MAC
   // Handshakes, records and encrypted broadcasts
   | 'unopened' // decryption failed, because the message was modified or was encrypted with other keys
@@ -35,8 +35,9 @@ export type DropReason =
   | 'overloaded' // frames arrive faster than they can be decrypted
   | 'earlier' // sent before the point at which our copy of the key chain starts, probably before we joined
   | 'passed' // this frame or a later one has already been received
-  | 'too-far' // too many preceding broadcasts were lost, or the frame is forged
+  | 'too-far' // too many preceding broadcasts were lost
   | 'key-erased' // the frame's key has been replaced and erased
+  | 'key-unsent' // our own key or key request did not reach the member
   | 'key-known' // a key that we already have
   | 'unwanted' // a key request from a former member, or one that arrives while we have no key or too soon after the previous one
 

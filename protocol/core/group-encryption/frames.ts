@@ -1,12 +1,12 @@
 // The formats and effects of encrypted broadcasts. Encrypted ("sealed") frames travel through the room. Keys and key requests ("service
 // messages") travel over the links between members. Both are padded to a few fixed sizes.
 
-import { nameOf, utf8 } from '../base/bytes.ts'
+import { utf8 } from '../base/bytes.ts'
 import * as t from '../base/codec.ts'
 import type { DropReason } from '../base/drops.ts'
 import { NO_BYTES } from '../base/units.ts'
 import { type Hash, SIZES } from '../crypto/suite.ts'
-import { BROADCAST_BYTES_MAX, LENGTH_BYTES, PADDED_BYTES_MAX, SEALED_HEADER_BYTES } from './limits.ts'
+import { BROADCAST_BYTES_MAX, LENGTH_BYTES, PADDED_BYTES_MAX, SEALED_OVERHEAD_BYTES } from './limits.ts'
 
 export type BroadcastEffect =
   /** Send these bytes to the member over its encrypted link, once the link is open. */
@@ -19,7 +19,7 @@ export type BroadcastEffect =
 
 /**
  * Broadcasts are padded to one of these sizes, because an exact length reveals a lot about a message. Padding at most doubles the size of a
- * message, unless the message is tiny. The smallest size is enough for a short chat message or a key.
+ * message, unless the message is tiny. The smallest size is enough for a short chat message.
  */
 export const CLASSES: readonly number[] = [
   64,
@@ -55,16 +55,16 @@ export function unpad(padded: Uint8Array): Uint8Array | undefined {
 }
 
 /** Type numbers are never reused, and differ from those of unencrypted data. */
-export const SEALED_FRAME = 0xb1 // 8 key id + 4 counter + ciphertext + 16 tag
+export const SEALED_FRAME = 0xb1 // 8 key id + 4 counter + ciphertext + 16 tag + 64 signature
 export const SERVICE = {
-  key: 0xb3, // 32 room tag + 8 key id + 4 counter + the padded chain key
+  key: 0xb3, // 32 room tag + 8 key id + 4 counter + the chain key and the Ed25519 public key, padded
   want: 0xb4, // 32 room tag + 8 key id + 4 counter + padding
 } as const
 export type ServiceKind = keyof typeof SERVICE
 
 export const KEY_ID_BYTES = 8
-/** Type, room tag, key id and counter. */
-export const SERVICE_HEADER_BYTES = 1 + SIZES.hash + KEY_ID_BYTES + 4
+/** A key message holds a chain key and an Ed25519 public key, of 32 bytes each. */
+const KEYS_BYTES = 64
 
 /** A position in a key chain: the chain's id and a message counter. */
 export interface Position {
@@ -104,12 +104,11 @@ export function associatedData(tag: Uint8Array, sender: Uint8Array, { id, counte
 }
 
 export function writeFrame({ id, counter }: Position, sealed: Uint8Array): Uint8Array {
-  return t.encode(FRAME, { id, counter, sealed }, SEALED_HEADER_BYTES + sealed.length)
+  return t.encode(FRAME, { id, counter, sealed }, SEALED_OVERHEAD_BYTES + sealed.length)
 }
 
 export function readFrame(bytes: Uint8Array): SealedFrame | undefined {
-  const paddedBytes = bytes.length - SEALED_HEADER_BYTES - SIZES.tag
-  return CLASSES.includes(paddedBytes) ? t.tryDecode(FRAME, bytes) : undefined
+  return CLASSES.includes(bytes.length - SEALED_OVERHEAD_BYTES) ? t.tryDecode(FRAME, bytes) : undefined
 }
 
 export function writeService(
@@ -124,11 +123,5 @@ export function writeService(
 /** The returned `tag` is a view of the input, and the other fields are copies. */
 export function readService(bytes: Uint8Array): ServiceMessage | undefined {
   const message = t.tryDecode(SERVICE_MESSAGE, bytes)
-  return message?.body.length === (message?.kind === 'key' ? SIZES.hash : 0) ? message : undefined
-}
-
-/** Returns the room tag of a service message, or undefined if the message is not about broadcasts. */
-export function serviceTag(bytes: Uint8Array): Uint8Array | undefined {
-  const isService = bytes.length >= SERVICE_HEADER_BYTES && nameOf(SERVICE, bytes[0] as number) !== undefined
-  return isService ? bytes.subarray(1, 1 + SIZES.hash) : undefined
+  return message?.body.length === (message?.kind === 'key' ? KEYS_BYTES : 0) ? message : undefined
 }

@@ -1,6 +1,7 @@
 // Encrypts and decrypts the broadcasts of one room, using sender keys. Each member encrypts with its own hash ratchet,
 // and sends the current key to every other member over their pairwise link. The edge can then fan out a single
-// ciphertext to the whole room. A sender starts a new chain when a member that has received the sender's current key leaves.
+// ciphertext to the whole room. Frames are signed, so that a member cannot use that key to forge them. A sender starts
+// a new chain when a member that has received the sender's current key leaves.
 //
 // Delivery is best effort. A frame that cannot be decrypted is reported with a `drop` effect, and the host is
 // responsible for recovering it. Calls are queued and resolve in order, and their effects must be performed in that
@@ -11,16 +12,9 @@ import type { DropReason } from '../base/drops.ts'
 import { toBase64url } from '../base/encoding.ts'
 import { WaypostError } from '../base/errors.ts'
 import { MIB } from '../base/units.ts'
-import type { Suite } from '../crypto/suite.ts'
+import { SIZES } from '../crypto/suite.ts'
 import { wipe } from '../session/handshake/key-schedule.ts'
-import {
-  type BroadcastEffect,
-  readFrame,
-  readService,
-  roomTag,
-  type ServiceMessage,
-  serviceTag,
-} from './frames.ts'
+import { type BroadcastEffect, readFrame, readService, type ServiceMessage } from './frames.ts'
 import { BROADCAST_BYTES_MAX } from './limits.ts'
 import { BroadcastReceiver, BufferBudget } from './receiver.ts'
 import { BroadcastSender, type RoomContext } from './sender.ts'
@@ -32,13 +26,6 @@ import { BroadcastSender, type RoomContext } from './sender.ts'
 export const BROADCAST_OPENING_BYTES_MAX = 4 * MIB
 
 type Effects = readonly BroadcastEffect[]
-
-export interface GroupSessionOptions {
-  readonly network: string
-  readonly room: string
-  /** Our own connection id. All members are identified by their connection ids. */
-  readonly self: string
-}
 
 export class GroupSession {
   /** Identifies the room in service messages, and matches the result of `roomOfService`. */
@@ -54,15 +41,12 @@ export class GroupSession {
   #openingBytes = 0
   #closed = false
 
-  private constructor(context: RoomContext, self: string) {
+  /** `self` is our own name. Names must include the peer id, because the edge can give one connection id to different peers. */
+  constructor(context: RoomContext, self: string) {
     this.#context = context
     this.#self = self
     this.tag = toBase64url(context.tag)
     this.#sender = new BroadcastSender(context, utf8(self))
-  }
-
-  static async open(suite: Suite, { network, room, self }: GroupSessionOptions): Promise<GroupSession> {
-    return new GroupSession({ suite, tag: await roomTag(suite.hash, network, room) }, self)
   }
 
   /** When `wake` must be called next. The value does not yet reflect calls that are still queued. */
@@ -191,10 +175,9 @@ export class GroupSession {
   }
 }
 
-/** Returns the `tag` of the room that a service message is for, or undefined if the message is not about broadcasts. */
-export function roomOfService(bytes: Uint8Array): string | undefined {
-  const tag = serviceTag(bytes)
-  return tag === undefined ? undefined : toBase64url(tag)
+/** Returns the `tag` of the room that a service message is for. The session checks the rest of the message. */
+export function roomOfService(bytes: Uint8Array): string {
+  return toBase64url(bytes.subarray(1, 1 + SIZES.hash))
 }
 
 function drop(from: string, reason: DropReason): BroadcastEffect {

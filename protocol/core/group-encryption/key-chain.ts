@@ -1,20 +1,23 @@
 // The hash ratchet behind encrypted broadcasts, for both the sender and the receivers. Each step derives the key of one message and the
 // next chain key. A chain key reveals all later keys, but no earlier ones.
+//
+// All members have the chain key, so it cannot show who wrote a frame. Each chain therefore has an Ed25519 key, which signs its frames.
 
-import { utf8 } from '../base/bytes.ts'
+import { concat, utf8 } from '../base/bytes.ts'
 import type { DropReason } from '../base/drops.ts'
 import { NO_BYTES } from '../base/units.ts'
+import type { Ed25519, Ed25519Key } from '../crypto/ed25519.ts'
 import { type AeadKey, type Hash, SIZES, type Suite } from '../crypto/suite.ts'
 import { expand, wipe } from '../session/handshake/key-schedule.ts'
 import { KEY_ID_BYTES, type Position, type SealedFrame } from './frames.ts'
+import { SIGNATURE_BYTES } from './limits.ts'
 
 /**
  * Maximum number of consecutive lost broadcasts that a receiver can skip. Skipping a broadcast takes one hash, so skipping the maximum
  * number takes 8 ms in JavaScript, or 40 ms with a slow WebCrypto. After a longer gap, the frame is dropped as `too-far` and the receiver
- * requests a newer key. Every frame that fails to decrypt halves the limit, so that a flood of forged frames cannot waste much CPU time.
+ * requests a newer key. Only the sender can cause that work, because the signature is verified first.
  */
 export const BROADCAST_STEPS_MAX = 256
-export const BROADCAST_STEPS_MIN = 8
 
 /** Derives the key of one message from a chain key. */
 const BROADCAST_MESSAGE = utf8('waypost/1 broadcast message')
@@ -25,12 +28,14 @@ export class SenderChain {
   readonly id: Uint8Array
   readonly sinceMs: number
   readonly #suite: Suite
+  readonly #signer: Ed25519Key
   #key: Uint8Array
   #counter = 0
   #erased = false
 
-  constructor(suite: Suite, nowMs: number) {
+  constructor(suite: Suite, signer: Ed25519Key, nowMs: number) {
     this.#suite = suite
+    this.#signer = signer
     this.id = suite.random(KEY_ID_BYTES)
     this.#key = suite.random(SIZES.hash)
     this.sinceMs = nowMs
@@ -40,10 +45,10 @@ export class SenderChain {
     return { id: this.id, counter: this.#counter }
   }
 
-  /** Returns a copy of the current key. */
+  /** Returns what a member needs to open our frames: a copy of the current chain key, followed by the Ed25519 public key. */
   get key(): Uint8Array {
     this.#check()
-    return this.#key.slice()
+    return concat([this.#key, this.#signer.publicKey])
   }
 
   /** Calls must not overlap. The chain advances before encrypting, so a key is never reused, even after a failure. */
@@ -54,7 +59,8 @@ export class SenderChain {
     wipe(this.#key)
     this.#key = next
     this.#counter++
-    return key.seal(nonce, aad, padded)
+    const sealed = await key.seal(nonce, aad, padded)
+    return concat([sealed, await this.#signer.sign(concat([aad, sealed]))])
   }
 
   erase(): void {
@@ -75,26 +81,24 @@ export class SenderChain {
 export class ReceiverChain {
   readonly id: Uint8Array
   readonly #suite: Suite
+  readonly #ed25519: Ed25519
+  readonly #verifyingKey: Uint8Array
   readonly #first: number
+  /** The counter of the next frame that can be decrypted. */
   #counter: number
   #key: Uint8Array
   #lost = false
-  /** Maximum number of frames that may be skipped. Each frame that fails to decrypt halves this limit. */
-  #skipMax = BROADCAST_STEPS_MAX
   #erased = false
 
-  /** Takes ownership of the key, and erases it later. */
-  constructor(suite: Suite, { id, counter }: Position, key: Uint8Array) {
+  /** `key` comes from `SenderChain.key`. The chain takes ownership of it, and erases it later. */
+  constructor(suite: Suite, ed25519: Ed25519, { id, counter }: Position, key: Uint8Array) {
     this.#suite = suite
+    this.#ed25519 = ed25519
+    this.#verifyingKey = key.slice(SIZES.hash)
     this.id = id
     this.#first = counter
     this.#counter = counter
-    this.#key = key
-  }
-
-  /** The counter of the next frame that can be decrypted. */
-  get counter(): number {
-    return this.#counter
+    this.#key = key.subarray(0, SIZES.hash)
   }
 
   /** True if too many frames were lost, so that we need a newer key from the sender. */
@@ -107,15 +111,17 @@ export class ReceiverChain {
     if (this.#erased) return 'key-erased'
     if (counter < this.#first) return 'earlier'
     if (counter < this.#counter) return 'passed'
-    if (counter - this.#counter > this.#skipMax) {
+    const [ciphertext, signature] = [sealed.subarray(0, -SIGNATURE_BYTES), sealed.subarray(-SIGNATURE_BYTES)]
+    const isSigned = this.#ed25519.verify(this.#verifyingKey, signature, concat([aad, ciphertext]))
+    if (!(await isSigned.catch(() => false))) return 'signature'
+    if (counter - this.#counter > BROADCAST_STEPS_MAX) {
       this.#lost = true
       return 'too-far'
     }
     const there = await this.#walk(counter - this.#counter)
     const { key, nonce } = await messageKey(this.#suite, there)
-    const padded = await key.open(nonce, aad, sealed)
-    if (padded === undefined) this.#skipMax = Math.max(BROADCAST_STEPS_MIN, this.#skipMax >>> 1)
-    else this.#moveTo(await nextChain(this.#suite.hash, there), counter + 1)
+    const padded = await key.open(nonce, aad, ciphertext)
+    if (padded !== undefined) this.#moveTo(await nextChain(this.#suite.hash, there), counter + 1)
     wipe(there)
     return padded ?? 'unopened'
   }
@@ -123,7 +129,7 @@ export class ReceiverChain {
   /** Resumes with a newer key after too many frames were lost, and takes ownership of that key. Returns false if the key is not needed. */
   skipTo(counter: number, key: Uint8Array): boolean {
     if (!this.#lost || this.#erased || counter <= this.#counter) return false
-    this.#moveTo(key, counter)
+    this.#moveTo(key.subarray(0, SIZES.hash), counter)
     return true
   }
 
@@ -132,7 +138,7 @@ export class ReceiverChain {
     wipe(this.#key)
   }
 
-  /** Returns the chain key the given number of steps ahead. The chain itself does not advance, because the frame may be forged. */
+  /** Returns the chain key the given number of steps ahead. The chain itself does not advance, because the frame may fail to decrypt. */
   async #walk(steps: number): Promise<Uint8Array> {
     let key: Uint8Array = this.#key.slice()
     for (let step = 0; step < steps; step++) {
@@ -148,17 +154,14 @@ export class ReceiverChain {
     this.#key = key
     this.#counter = counter
     this.#lost = false
-    this.#skipMax = BROADCAST_STEPS_MAX
   }
 }
 
-export interface MessageKey {
-  readonly key: AeadKey
-  readonly nonce: Uint8Array
-}
-
 /** Derives a key that encrypts exactly one message, so its nonce is never reused. */
-export async function messageKey(suite: Suite, chain: Uint8Array): Promise<MessageKey> {
+export async function messageKey(
+  suite: Suite,
+  chain: Uint8Array,
+): Promise<{ key: AeadKey; nonce: Uint8Array }> {
   const both = await expand(suite.hash, chain, BROADCAST_MESSAGE, NO_BYTES, SIZES.aeadKey + SIZES.nonce)
   const made = {
     key: await suite.aead.key(both.subarray(0, SIZES.aeadKey)),

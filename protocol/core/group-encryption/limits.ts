@@ -4,10 +4,13 @@ import { SIZES } from '../crypto/suite.ts'
 import { MESSAGE_BYTES_MAX } from '../wire/batch.ts'
 import { PAYLOAD_AT } from '../wire/frame-registry.ts'
 
-/** The header of a sealed frame: type, key id and counter. */
-export const SEALED_HEADER_BYTES = 13
+/** The size of an Ed25519 signature. */
+export const SIGNATURE_BYTES = 64
+
+/** What a sealed frame adds to its padded payload: a header of 13 bytes (type, key id and counter), the tag and the signature. */
+export const SEALED_OVERHEAD_BYTES = 13 + SIZES.tag + SIGNATURE_BYTES
 /** Maximum size of a padded payload, chosen so that it fits into one room frame. */
-export const PADDED_BYTES_MAX = MESSAGE_BYTES_MAX - PAYLOAD_AT - SEALED_HEADER_BYTES - SIZES.tag
+export const PADDED_BYTES_MAX = MESSAGE_BYTES_MAX - PAYLOAD_AT - SEALED_OVERHEAD_BYTES
 /** The size of the length prefix inside the padding. */
 export const LENGTH_BYTES = 2
 /** Maximum size of a broadcast. Larger messages are sent to each member over its link. */

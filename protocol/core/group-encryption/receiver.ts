@@ -240,7 +240,8 @@ export class BroadcastReceiver {
       wipe(body)
       return [this.#drop(known === undefined ? 'key-erased' : 'key-known')]
     }
-    this.#generations.add(new ReceiverChain(this.#context.suite, { id, counter }, body), nowMs)
+    const { suite, ed25519 } = this.#context
+    this.#generations.add(new ReceiverChain(suite, ed25519, { id, counter }, body), nowMs)
     if (this.#keyRequest !== undefined && equalBytes(this.#keyRequest.position.id, id))
       this.#keyRequest = undefined
     const effects: BroadcastEffect[] = []

@@ -1,6 +1,7 @@
-// Encrypts our broadcasts, rotates our key, and tracks which members have received it.
+// Encrypts and signs our broadcasts, rotates our key, and tracks which members have received it.
 
-import type { Suite } from '../crypto/suite.ts'
+import type { Ed25519 } from '../crypto/ed25519.ts'
+import { SIZES, type Suite } from '../crypto/suite.ts'
 import { wipe } from '../session/handshake/key-schedule.ts'
 import { associatedData, type BroadcastEffect, pad, writeFrame, writeService } from './frames.ts'
 import { SenderChain } from './key-chain.ts'
@@ -20,6 +21,7 @@ export const KEY_RESPONSE_INTERVAL_MS = BROADCAST_HELD_MS / 2
 
 export interface RoomContext {
   readonly suite: Suite
+  readonly ed25519: Ed25519
   readonly tag: Uint8Array
 }
 
@@ -48,7 +50,7 @@ export class BroadcastSender {
 
   async broadcast(data: Uint8Array, nowMs: number): Promise<readonly BroadcastEffect[]> {
     if (this.#members.size === 0) return []
-    const chain = this.#generation(nowMs)
+    const chain = await this.#generation(nowMs)
     const keys = [...this.#members.keys()].filter((member) => !this.#keyHolders.has(member))
     const effects: BroadcastEffect[] = keys.map((member) => this.#sendKey(member, chain))
     const position = chain.position
@@ -73,11 +75,12 @@ export class BroadcastSender {
     this.#members.clear()
   }
 
-  #generation(nowMs: number): SenderChain {
+  async #generation(nowMs: number): Promise<SenderChain> {
+    const { suite, ed25519 } = this.#context
     const { sinceMs = 0, position } = this.#chain ?? {}
     const old = nowMs - sinceMs >= BROADCAST_GENERATION_MS
     if (position !== undefined && (old || position.counter >= BROADCAST_GENERATION_MAX)) this.#end()
-    this.#chain ??= new SenderChain(this.#context.suite, nowMs)
+    this.#chain ??= new SenderChain(suite, await ed25519.signingKey(suite.random(SIZES.signatureSeed)), nowMs)
     return this.#chain
   }
 

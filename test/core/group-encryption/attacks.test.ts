@@ -2,18 +2,27 @@
 // modify, replay and withhold them.
 
 import fc from 'fast-check'
-import { beforeAll, describe, expect, it } from 'vitest'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { beforeAll, describe, expect, it, vi } from 'vitest'
+import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { SERVICE, writeFrame, writeService } from '../../../protocol/core/group-encryption/frames.ts'
+import {
+  associatedData,
+  pad,
+  readFrame,
+  readService,
+  SERVICE,
+  type SealedFrame,
+  type ServiceMessage,
+  writeFrame,
+  writeService,
+} from '../../../protocol/core/group-encryption/frames.ts'
 import {
   BROADCAST_STEPS_MAX,
-  BROADCAST_STEPS_MIN,
-  ReceiverChain,
+  messageKey,
   SenderChain,
 } from '../../../protocol/core/group-encryption/key-chain.ts'
-import { SEALED_HEADER_BYTES } from '../../../protocol/core/group-encryption/limits.ts'
+import { SEALED_OVERHEAD_BYTES } from '../../../protocol/core/group-encryption/limits.ts'
 import { KEY_RESPONSE_INTERVAL_MS } from '../../../protocol/core/group-encryption/sender.ts'
 import { suiteOf } from '../crypto/suites.ts'
 import { flipped } from '../session/handshake/peer-pair.ts'
@@ -22,6 +31,7 @@ import {
   carryFrames,
   carryService,
   company,
+  ed25519,
   idBytes,
   idOf,
   joins,
@@ -37,6 +47,7 @@ beforeAll(async () => {
 
 type Six = [Member, Member, Member, Member, Member, Member]
 const six = async () => (await company(suite, 6)) as Six
+const tagOf = (member: Member) => fromBase64url(member.sealed.tag) as Uint8Array
 const first = (frames: readonly Uint8Array[]) => frames[0] as Uint8Array
 
 /** Returns a broadcast frame from Alice, after delivering its key to the other members. */
@@ -140,11 +151,11 @@ describe('a malicious edge', () => {
     const [alice, bob] = members
     for (let bit = 0; bit < frame.length * 8; bit++) await bob.hears(alice.id, flipped(frame, bit))
     expect(bob.said).toEqual([])
-    // A changed type makes the frame malformed. With a changed key id, the frame waits for a key that never arrives. A changed
-    // counter is too far ahead or selects the wrong key. All other changes fail authentication.
+    // A changed type makes the frame malformed. With a changed key id, the frame waits for a key that never arrives. All other
+    // changes invalidate the signature.
     await bob.waits(60_000)
     expect(bob.drops.length).toBe(frame.length * 8)
-    expect(new Set(bob.drops)).toEqual(new Set(['malformed', 'no-key', 'too-far', 'unopened']))
+    expect(new Set(bob.drops)).toEqual(new Set(['malformed', 'no-key', 'signature']))
     await bob.hears(alice.id, frame)
     expect(bob.said).toEqual(['hello'])
   })
@@ -155,7 +166,7 @@ describe('a malicious edge', () => {
     for (let length = 0; length < frame.length; length++) await bob.hears(alice.id, frame.subarray(0, length))
     await bob.hears(alice.id, Uint8Array.of(...frame, 0))
     await bob.hears(alice.id, Uint8Array.of(...frame, ...new Uint8Array(64)))
-    expect(new Set(bob.drops)).toEqual(new Set(['malformed', 'unopened']))
+    expect(new Set(bob.drops)).toEqual(new Set(['malformed', 'signature']))
     await bob.hears(alice.id, frame)
     expect(bob.said).toEqual(['hello'])
   })
@@ -194,7 +205,7 @@ describe('a malicious edge', () => {
     moved.set(fromBase64url(bob.sealed.tag) as Uint8Array, 1)
     for (const given of [key, moved]) await bob.reads(alice.id, given)
     await bob.hears(alice.id, first(alice.frames))
-    expect([bob.said, bob.drops]).toEqual([[], ['wrong-room', 'unopened']])
+    expect([bob.said, bob.drops]).toEqual([[], ['wrong-room', 'signature']])
     const here = await Member.of(suite, 2)
     await here.sees(alice.id)
     await here.reads(alice.id, key)
@@ -202,54 +213,33 @@ describe('a malicious edge', () => {
     expect(here.said).toEqual(['hello'])
   })
 
-  it('can make the receiver compute only a limited number of hashes by forging counters', async () => {
-    let hashes = 0
-    const expand: Suite['hash']['expand'] = (key, info, length) => {
-      hashes++
-      return suite.hash.expand(key, info, length)
-    }
-    const counting = { ...suite, hash: { ...suite.hash, expand } }
-    const key = () => new Uint8Array(32).fill(5)
-    const id = new Uint8Array(8)
-    const sealed = new Uint8Array(80)
-    const chain = new ReceiverChain(counting, { id, counter: 7 }, key())
-    const forge = (ahead: number) => chain.open(utf8(''), { id, counter: 7 + ahead, sealed })
-    expect(await forge(BROADCAST_STEPS_MAX + 1)).toBe('too-far')
-    expect(hashes).toBe(0)
-    expect(await forge(BROADCAST_STEPS_MAX)).toBe('unopened')
-    expect(hashes).toBe(BROADCAST_STEPS_MAX + 1)
-    expect(await forge(BROADCAST_STEPS_MAX)).toBe('too-far')
-    for (let reach = BROADCAST_STEPS_MAX / 2; reach >= BROADCAST_STEPS_MIN; reach /= 2)
-      expect(await forge(reach)).toBe('unopened')
-    hashes = 0
-    for (let ahead = 0; ahead <= BROADCAST_STEPS_MAX; ahead++) await forge(ahead)
-    expect(hashes).toBe(45) // 0 to 8 chain steps, plus one message key for each frame
-  })
-
-  it('cannot permanently lower the limit on key chain steps with forgeries, because a valid frame restores the limit', async () => {
-    const { members, frame } = await sealedHello()
+  it('cannot make the receiver advance its key chain or request a key by forging counters', async () => {
+    const expand = vi.fn(suite.hash.expand)
+    const members = (await company({ ...suite, hash: { ...suite.hash, expand } }, 2)) as Six
     const [alice, bob] = members
-    for (let time = 0; time < 8; time++) await bob.hears(alice.id, flipped(frame, 300))
-    await bob.hears(alice.id, frame)
-    for (let i = 0; i < BROADCAST_STEPS_MAX; i++) await alice.says('lost')
-    await alice.says('heard')
-    await bob.hears(alice.id, alice.frames.at(-1) as Uint8Array)
-    expect(bob.said).toEqual(['hello', 'heard'])
+    await alice.says('hello')
+    await carryService(alice, members)
+    const frame = readFrame(first(alice.frames)) as SealedFrame
+    expand.mockClear()
+    for (const counter of [1, BROADCAST_STEPS_MAX, BROADCAST_STEPS_MAX + 1])
+      await bob.hears(alice.id, writeFrame({ ...frame, counter }, frame.sealed))
+    await bob.waits(60_000)
+    expect([expand.mock.calls, bob.service, bob.drops]).toEqual([[], [], Array(3).fill('signature')])
   })
 
   it('learns only the size class of a broadcast from its length', async () => {
     const sizes = [0, 1, 62, 63, 126, 127, 500, 1_022, 4_000, 40_000]
     const [alice] = await six()
     for (const size of sizes) await alice.says(new Uint8Array(size))
-    const room = alice.frames.map((frame) => frame.length - SEALED_HEADER_BYTES - 16)
-    expect(room).toEqual([64, 64, 64, 128, 128, 256, 512, 1_024, 4_096, 65_501])
-    expect(alice.service.map(({ bytes }) => bytes.length - 45)).toEqual([64, 64, 64, 64, 64])
+    const room = alice.frames.map((frame) => frame.length - SEALED_OVERHEAD_BYTES)
+    expect(room).toEqual([64, 64, 64, 128, 128, 256, 512, 1_024, 4_096, 65_437])
+    expect(alice.service.map(({ bytes }) => bytes.length - 45)).toEqual([128, 128, 128, 128, 128])
   })
 
   it('cannot tell from the ciphertexts that two messages are equal', async () => {
     const [alice] = await six()
     for (let time = 0; time < 20; time++) await alice.says('the same')
-    const bodies = alice.frames.map((frame) => String(frame.subarray(SEALED_HEADER_BYTES)))
+    const bodies = alice.frames.map((frame) => String(frame.subarray(13, -64)))
     expect(new Set(bodies).size).toBe(20)
   })
 })
@@ -262,7 +252,7 @@ describe('attacks by members', () => {
     const given = alice.service.find(({ to }) => to === mallory.id)?.bytes as Uint8Array
     await bob.reads(mallory.id, given)
     await bob.hears(mallory.id, first(alice.frames))
-    expect([bob.said, bob.drops]).toEqual([[], ['unopened']])
+    expect([bob.said, bob.drops]).toEqual([[], ['signature']])
     await carry(alice, [bob])
     expect(bob.said).toEqual(['hello'])
   })
@@ -272,27 +262,33 @@ describe('attacks by members', () => {
     const [alice, bob, mallory] = members
     const tag = fromBase64url(bob.sealed.tag) as Uint8Array
     const id = frame.slice(1, 9)
-    const fake = writeService(tag, 'key', { id, counter: 0 }, new Uint8Array(32).fill(9))
+    const fake = writeService(tag, 'key', { id, counter: 0 }, new Uint8Array(64).fill(9))
     await bob.reads(mallory.id, fake)
     await bob.reads(alice.id, fake)
     await bob.hears(alice.id, frame)
     expect([bob.said, bob.drops]).toEqual([['hello'], ['key-known']])
   })
 
-  // README.md documents this limit of the protocol. Change both together.
-  it('a member that has the key can forge broadcasts if the edge colludes', async () => {
-    const members = await six()
-    const [alice, bob] = members
-    await alice.says('hello')
-    const chain = new SenderChain(suite, 0)
-    const tag = fromBase64url(bob.sealed.tag) as Uint8Array
-    await bob.reads(alice.id, writeService(tag, 'key', chain.position, chain.key))
-    const position = chain.position
-    const aad = Uint8Array.of(0xb1, ...tag, ...idBytes(1), ...position.id, 0, 0, 0, 0)
-    const padded = new Uint8Array(64)
-    padded.set([0, 6, ...utf8('forged')])
-    await bob.hears(alice.id, writeFrame(position, await chain.seal(aad, padded)))
-    expect(bob.said).toEqual(['forged'])
+  it('a member that has the chain key cannot forge a broadcast, even if the edge attributes it to the sender', async () => {
+    const { members, frame } = await sealedHello()
+    const [alice, bob, mallory] = members
+    await alice.reads(mallory.id, writeService(tagOf(bob), 'want', { id: frame.slice(1, 9), counter: 0 }))
+    const stolen = readService(first(alice.service.map(({ bytes }) => bytes))) as ServiceMessage
+    const { key, nonce } = await messageKey(suite, stolen.body.slice(0, 32))
+    const aad = associatedData(tagOf(bob), idBytes(1), stolen)
+    const sealed = await key.seal(nonce, aad, pad(utf8('forged')))
+    const ownSignature = await (await ed25519.signingKey(suite.random(32))).sign(concat([aad, sealed]))
+    for (const signature of [
+      ownSignature,
+      frame.slice(-64),
+      new Uint8Array(64),
+      new Uint8Array(64).fill(255),
+    ])
+      await bob.hears(alice.id, writeFrame(stolen, concat([sealed, signature])))
+    expect([bob.said, bob.drops]).toEqual([[], Array(4).fill('signature')])
+    await alice.says('genuine')
+    await carryFrames(alice, [bob])
+    expect(bob.said).toEqual(['hello', 'genuine'])
   })
 
   it('a broadcast is dropped if its padding is invalid', async () => {
@@ -303,7 +299,7 @@ describe('attacks by members', () => {
       [0, 63],
       [255, 255],
     ]) {
-      const chain = new SenderChain(suite, 0)
+      const chain = new SenderChain(suite, await ed25519.signingKey(suite.random(32)), 0)
       await bob.reads(alice.id, writeService(tag, 'key', chain.position, chain.key))
       const position = chain.position
       const aad = Uint8Array.of(0xb1, ...tag, ...idBytes(1), ...position.id, 0, 0, 0, 0)
@@ -348,7 +344,7 @@ describe('fuzzing', () => {
         return Uint8Array.of(...head, ...position, ...padded)
       })
     const sealed = fc
-      .tuple(fc.nat(2 * BROADCAST_STEPS_MAX), fc.uint8Array({ minLength: 80, maxLength: 80 }))
+      .tuple(fc.nat(2 * BROADCAST_STEPS_MAX), fc.uint8Array({ minLength: 144, maxLength: 144 }))
       .map(([counter, body]) => writeFrame({ id: frame.slice(1, 9), counter }, body))
     const sender = fc.constantFrom(alice.id, bob.id, idOf(77))
     await fc.assert(

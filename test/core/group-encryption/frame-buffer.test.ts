@@ -17,7 +17,7 @@ import {
   KEY_REQUEST_INTERVAL_MS,
 } from '../../../protocol/core/group-encryption/receiver.ts'
 import { suiteOf } from '../crypto/suites.ts'
-import { carry, carryFrames, carryService, company, idOf, leaves, Member } from './members.ts'
+import { carry, carryFrames, carryService, company, ed25519, idOf, leaves, Member } from './members.ts'
 
 let suite: Suite
 beforeAll(async () => {
@@ -47,7 +47,7 @@ describe('the buffer budget', () => {
   it('is released when an unknown sender joins, or when its messages expire', () => {
     for (const comes of [true, false]) {
       const budget = new BufferBudget()
-      const receiver = new BroadcastReceiver({ suite, tag: new Uint8Array(32) }, idOf(1), budget, 0)
+      const receiver = new BroadcastReceiver({ suite, ed25519, tag: new Uint8Array(32) }, idOf(1), budget, 0)
       receiver.wait(key)
       expect(budget.bytes).toBe(32 + 64)
       if (comes) expect(receiver.arrived()).toEqual([key])
@@ -60,7 +60,7 @@ describe('the buffer budget', () => {
 describe('an erased key chain', () => {
   it('decrypts nothing, because keys derived from zeros are public', async () => {
     const id = new Uint8Array(8)
-    const chain = new ReceiverChain(suite, { id, counter: 0 }, new Uint8Array(32).fill(1))
+    const chain = new ReceiverChain(suite, ed25519, { id, counter: 0 }, new Uint8Array(64).fill(1))
     chain.erase()
     expect(await chain.open(id, { id, counter: 0, sealed: new Uint8Array(80) })).toBe('key-erased')
   })

@@ -18,7 +18,7 @@ import {
 import { MESSAGE_BYTES_MAX } from '../../../protocol/core/wire/batch.ts'
 import { PAYLOAD_AT } from '../../../protocol/core/wire/frame-registry.ts'
 import { BACKENDS, suiteOf } from '../crypto/suites.ts'
-import { carry, carryFrames, carryService, company, joins, leaves, Member } from './members.ts'
+import { carry, carryFrames, carryService, company, fakeEd25519, joins, leaves, Member } from './members.ts'
 
 const suites = {} as Record<Backend, Suite>
 let suite: Suite
@@ -101,7 +101,6 @@ describe('a broadcast', () => {
     const [message] = alice.service
     expect(roomOfService(message?.bytes ?? new Uint8Array())).toBe(bob.sealed.tag)
     expect(elsewhere.sealed.tag).not.toBe(bob.sealed.tag)
-    expect(roomOfService(utf8('something else that a link may bring, of sufficient length'))).toBeUndefined()
     await elsewhere.sees(alice.id)
     await elsewhere.reads(alice.id, message?.bytes ?? new Uint8Array())
     expect([elsewhere.said, elsewhere.drops]).toEqual([[], ['wrong-room']])
@@ -222,7 +221,12 @@ describe('key generations', () => {
     // Uses stub cryptography, because really encrypting this many messages takes seconds.
     const expand: Suite['hash']['expand'] = async (_key, _info, length) => new Uint8Array(length).fill(1)
     const key = { seal: async () => new Uint8Array(80), open: async () => undefined }
-    const free = { ...suite, hash: { ...suite.hash, expand }, aead: { key: async () => key } }
+    const free = {
+      ...suite,
+      ed25519: fakeEd25519,
+      hash: { ...suite.hash, expand },
+      aead: { key: async () => key },
+    }
     const [alice] = (await company(free, 6)) as Six
     for (let i = 0; i < BROADCAST_GENERATION_MAX; i++) await alice.says('')
     const before = alice.frames.splice(0).map(idOfFrame)

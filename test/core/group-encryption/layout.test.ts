@@ -8,9 +8,7 @@ import {
   readFrame,
   readService,
   SERVICE,
-  SERVICE_HEADER_BYTES,
   type ServiceKind,
-  serviceTag,
   unpad,
   writeFrame,
   writeService,
@@ -43,7 +41,7 @@ describe('padding', () => {
 
   it('makes the largest allowed broadcast exactly fill a room message', () => {
     const largest = pad(new Uint8Array(BROADCAST_BYTES_MAX))
-    const frame = writeFrame({ id: new Uint8Array(8), counter: 0 }, new Uint8Array(largest.length + 16))
+    const frame = writeFrame({ id: new Uint8Array(8), counter: 0 }, new Uint8Array(largest.length + 16 + 64))
     expect(frame.length).toBe(MESSAGE_BYTES_MAX - PAYLOAD_AT)
     expect(() => pad(new Uint8Array(BROADCAST_BYTES_MAX + 1))).toThrow(RangeError)
   })
@@ -66,7 +64,7 @@ describe('a broadcast frame', () => {
   it('decodes to what was encoded', () => {
     fc.assert(
       fc.property(ids, counters, fc.constantFrom(...CLASSES), (id, counter, size) => {
-        const sealed = new Uint8Array(size + 16).fill(3)
+        const sealed = new Uint8Array(size + 16 + 64).fill(3)
         expect(readFrame(writeFrame({ id, counter }, sealed))).toEqual({ id, counter, sealed })
       }),
       { numRuns: 50 },
@@ -74,7 +72,7 @@ describe('a broadcast frame', () => {
   })
 
   it('is invalid if it has the wrong type or size', () => {
-    const frame = writeFrame({ id: new Uint8Array(8), counter: 1 }, new Uint8Array(80))
+    const frame = writeFrame({ id: new Uint8Array(8), counter: 1 }, new Uint8Array(64 + 16 + 64))
     expect(readFrame(frame)).toBeDefined()
     expect(readFrame(frame.subarray(0, -1))).toBeUndefined()
     expect(readFrame(Uint8Array.of(...frame, 0))).toBeUndefined()
@@ -85,7 +83,7 @@ describe('a broadcast frame', () => {
 
 describe('a service message', () => {
   const bodies: Readonly<Record<ServiceKind, Uint8Array>> = {
-    key: new Uint8Array(32).fill(2),
+    key: new Uint8Array(64).fill(2),
     want: new Uint8Array(),
   }
   const kinds = Object.keys(SERVICE) as ServiceKind[]
@@ -95,7 +93,6 @@ describe('a service message', () => {
       fc.property(ids, counters, (id, counter) => {
         const bytes = writeService(tag, kind, { id, counter }, bodies[kind])
         expect(readService(bytes)).toEqual({ kind, tag, id, counter, body: bodies[kind] })
-        expect(serviceTag(bytes)).toEqual(tag)
       }),
       { numRuns: 50 },
     )
@@ -112,9 +109,8 @@ describe('a service message', () => {
 
   it('of random bytes decodes to a message or to undefined, and never throws', () => {
     fc.assert(
-      fc.property(fc.uint8Array({ maxLength: SERVICE_HEADER_BYTES + 130 }), (bytes) => {
+      fc.property(fc.uint8Array({ maxLength: 180 }), (bytes) => {
         readService(bytes)
-        serviceTag(bytes)
         readFrame(bytes)
       }),
     )

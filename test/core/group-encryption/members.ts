@@ -3,12 +3,29 @@
 //
 // This does not use test/sim/simulator.ts, because the test chooses the order of deliveries, and each member has a clock of its own.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { createHash } from 'node:crypto'
+import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { type Ed25519, nativeEd25519 } from '../../../protocol/core/crypto/ed25519.ts'
+import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import type { BroadcastEffect } from '../../../protocol/core/group-encryption/frames.ts'
+import { type BroadcastEffect, roomTag } from '../../../protocol/core/group-encryption/frames.ts'
 import { GroupSession } from '../../../protocol/core/group-encryption/group-session.ts'
+
+export const ed25519 = nativeEd25519(crypto.subtle as unknown as Subtle)
+
+const checksum = (key: Uint8Array, bytes: Uint8Array) =>
+  createHash('sha512').update(key).update(bytes).digest()
+
+/** Detects changed frames, but is insecure. It is for tests that send thousands of broadcasts. */
+export const fakeEd25519: Ed25519 = {
+  signingKey: async (seed) => ({ publicKey: seed, sign: async (bytes) => checksum(seed, bytes) }),
+  verify: async (key, signature, bytes) => equalBytes(signature, checksum(key, bytes)),
+}
+
+/** A suite that may come with its own Ed25519. */
+type Crypto = Suite & { readonly ed25519?: Ed25519 }
 
 export const text = (bytes: Uint8Array) => Buffer.from(bytes).toString()
 
@@ -36,9 +53,10 @@ export class Member {
     this.sealed = sealed
   }
 
-  static async of(suite: Suite, number: number, place = PLACE): Promise<Member> {
+  static async of(suite: Crypto, number: number, place = PLACE): Promise<Member> {
     const self = idOf(number)
-    return new Member(self, await GroupSession.open(suite, { ...place, self }))
+    const tag = await roomTag(suite.hash, place.network, place.room)
+    return new Member(self, new GroupSession({ suite, ed25519: suite.ed25519 ?? ed25519, tag }, self))
   }
 
   get said(): readonly string[] {
@@ -89,7 +107,7 @@ export class Member {
   }
 }
 
-export async function company(suite: Suite, size: number): Promise<Member[]> {
+export async function company(suite: Crypto, size: number): Promise<Member[]> {
   const members = await Promise.all(Array.from({ length: size }, (_, number) => Member.of(suite, number + 1)))
   for (const one of members) for (const other of members) if (one !== other) await one.sees(other.id)
   return members

@@ -10,7 +10,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { BROADCAST_HELD_MS } from '../../../protocol/core/group-encryption/limits.ts'
 import { fixedSuite } from '../crypto/golden.ts'
-import { idOf, Member } from './members.ts'
+import { fakeEd25519, idOf, Member } from './members.ts'
 
 const PEERS = 8
 
@@ -55,7 +55,7 @@ class Course {
   readonly here = new Map<number, Participant>()
   readonly frames: { readonly from: string; readonly bytes: Uint8Array }[] = []
   readonly restarted = new Set<number>()
-  readonly #suite = fixedSuite('schedules')
+  readonly #suite = { ...fixedSuite('schedules'), ed25519: fakeEd25519 }
   #nowMs = 0
 
   async run(steps: readonly Step[]): Promise<void> {

@@ -62,7 +62,7 @@ describe('GET /v1/bootstrap', () => {
       difficulty: 0,
       limits: {
         messageBytesMax: 65_535,
-        metadataBytesMax: 1_024,
+        metadataBytesMax: 1_088,
         roomPeersMax: 1_000,
         presenceTimeoutMs: 30_000,
         tokensPerSecond: 100,

@@ -17,10 +17,11 @@ export const ROOM_PEERS_CEILING = 30_000
 export const CONNECTIONS_OF_PEER_MAX = 16
 
 /**
- * Maximum size of a member's metadata. The metadata is stored in the socket attachment, which holds 16,384 bytes. A new member receives the
- * metadata of all others, which adds up to 1 MiB in a room of 1,000. Larger metadata is refused as `too-large`.
+ * Maximum size of a member's metadata, which fits 960 bytes of signed and encrypted presence. The metadata is stored in the socket
+ * attachment, which holds 16,384 bytes. A new member receives the metadata of all others, which adds up to 1.1 MB in a room of 1,000.
+ * Larger metadata is refused as `too-large`.
  */
-export const METADATA_BYTES_MAX = 1_024
+export const METADATA_BYTES_MAX = 1_088
 
 /**
  * Maximum size of the hello (the first handshake message) in a join. A real hello has 1,262 bytes. Small rooms forward the hello to their
