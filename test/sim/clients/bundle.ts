@@ -96,7 +96,13 @@ export async function loadProduct(
     globalName: 'product',
     target: 'node24',
     external: ['node:*'],
-    define: { 'Date.now': 'dateNow', 'Math.random': 'mathRandom', 'AbortSignal.timeout': 'timeoutSignal' },
+    // `globalThis.crypto` would bypass the simulated `crypto`, and real WebCrypto does not finish in virtual time.
+    define: {
+      'globalThis.crypto': 'crypto',
+      'Date.now': 'dateNow',
+      'Math.random': 'mathRandom',
+      'AbortSignal.timeout': 'timeoutSignal',
+    },
     logLevel: 'error',
     plugins: [simulated],
   })
