@@ -112,7 +112,7 @@ describe('refused upgrades', () => {
       expect(await refusedFor(await RoomSocket.join('nonsense'))).toEqual(
         fatal(
           'misconfigured',
-          'misconfigured ROOM_PEERS_MAX must be a whole number from 1 to 30000, not many',
+          "misconfigured ROOM_PEERS_MAX must be a whole number from 1 to 30000, not many; the edge's operator must fix this",
         ),
       )
     })
