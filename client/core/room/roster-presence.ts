@@ -18,6 +18,7 @@ import { addressOf, certifiedKey, createSigner } from '../../../protocol/core/gr
 import { SIGNATURE_BYTES } from '../../../protocol/core/group-encryption/limits.ts'
 import type { RoomContext } from '../../../protocol/core/group-encryption/sender.ts'
 import { PASSWORD_MARK, PRESENCE_CERTIFICATE } from '../../../protocol/core/wire/frame-registry.ts'
+import type { Contact } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import { oncePer } from '../base/once-per.ts'
 import type { Endpoint } from '../base/types.ts'
@@ -263,16 +264,16 @@ export class RosterPresence {
   }
 }
 
-interface PresenceRoom {
+interface PresenceRoom<From extends Contact> {
   readonly room: string
   readonly everyone: readonly Endpoint[]
-  readonly channels: Pick<Channels<Endpoint>, 'openReserved'>
+  readonly channels: Channels<From>
   receive(message: ReceivedMessage): void
 }
 
 /** Resolves to undefined if the room ends before Ed25519 has loaded. */
-export async function openRosterPresence(
-  room: PresenceRoom,
+export async function openRosterPresence<From extends Contact>(
+  room: PresenceRoom<From>,
   { parts, dropped }: BroadcastOwner,
   connection: RoomConnection,
 ) {
