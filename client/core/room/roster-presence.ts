@@ -12,7 +12,6 @@
 import { concat, equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { type AeadKey, SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { addressOf, certifiedKey, createSigner } from '../../../protocol/core/group-encryption/certificate.ts'
 import { SIGNATURE_BYTES } from '../../../protocol/core/group-encryption/limits.ts'
@@ -225,7 +224,7 @@ export class RosterPresence {
   /** A client that has never had any presence publishes an empty entry, so that rooms without presence need no certificates. */
   async #sign(values: readonly unknown[]): Promise<Uint8Array> {
     const presence = encodeCbor(values, 'presence')
-    if (equalBytes(presence, encodeCbor([1, {}], 'presence'))) return NO_BYTES
+    if (equalBytes(presence, encodeCbor([1, {}], 'presence'))) return new Uint8Array()
     const { key, certificate } = await this.#signer()
     if (!this.#hasSentCertificate) this.#owner.send(certificate)
     this.#hasSentCertificate = true
