@@ -29,7 +29,8 @@ const EDGE_SUCCESSES = 3
 export const EDGE_STEADY_MS = 5_000
 /**
  * An edge that fails again within this time after the client's return must stay healthy four times as long before the next return, up to
- * `EDGE_STEADY_MAX_MS`.
+ * `EDGE_STEADY_MAX_MS`. An edge that lasts longer starts afresh. Only a return from a working edge counts, because the delay exists to
+ * prevent needless moves, and every client that waits longer than its peers is apart from its rooms meanwhile.
  */
 const EDGE_RELAPSE_MS = 600_000
 const EDGE_STEADY_MAX_MS = 600_000
@@ -95,9 +96,9 @@ interface EdgeHealth {
   isTesting: boolean
   testAtMs: number
   pauses: number
-  /** How long the edge must be healthy before the client returns, and when the client last returned. */
+  /** How long the edge must be healthy before the client returns, and when the client returned, unless the edge has failed since. */
   steadyMs: number
-  returnedAtMs: number
+  returnedAtMs: number | undefined
   returnAtMs: number
 }
 
@@ -283,8 +284,11 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
 
   #fail(edge: EdgeHealth, nowMs: number): void {
     // If the edge failed soon after we returned to it, wait longer before the next return.
-    if (isUsable(edge) && nowMs - edge.returnedAtMs < EDGE_RELAPSE_MS)
-      edge.steadyMs = Math.min(EDGE_STEADY_MAX_MS, edge.steadyMs * 4)
+    if (edge.returnedAtMs !== undefined) {
+      const isRelapse = nowMs - edge.returnedAtMs < EDGE_RELAPSE_MS
+      edge.steadyMs = isRelapse ? Math.min(EDGE_STEADY_MAX_MS, edge.steadyMs * 4) : EDGE_STEADY_MS
+    }
+    edge.returnedAtMs = undefined
     edge.state = 'failed'
     edge.returnAtMs = NEVER
     edge.refusals = 0
@@ -327,7 +331,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     if (edge.state === 'recovering') {
       edge.state = 'healthy'
       edge.testAtMs = NEVER
-      edge.returnedAtMs = nowMs
+      if (isUsable(this.#at(this.#current)) && index !== this.#current) edge.returnedAtMs = nowMs
     }
     if (index === this.#current) return
     this.#current = index
@@ -377,7 +381,7 @@ function untriedEdge(discovered: boolean, rank: number): EdgeHealth {
     testAtMs: NEVER,
     pauses: 0,
     steadyMs: EDGE_STEADY_MS,
-    returnedAtMs: Number.NEGATIVE_INFINITY,
+    returnedAtMs: undefined,
     returnAtMs: NEVER,
   }
 }

@@ -67,7 +67,38 @@ class Scene {
 
 const two = (seed?: number, phaseMs?: number) => new Scene([false, false], seed, phaseMs).start()
 
+/** Takes the first edge down until the client has left it, and returns how long the client then stays away. */
+function timeAway(scene: Scene): number {
+  scene.there[0] = false
+  scene.give({ kind: 'lost', edge: 0 })
+  scene.pass(5_000).there[0] = true
+  const sinceMs = scene.nowMs
+  expect(scene.machine.current).toBe(1)
+  while (scene.machine.current !== 0) scene.pass(1_000)
+  return scene.nowMs - sinceMs
+}
+
 describe('the failover machine', () => {
+  it('forgets the relapses of an edge that has since worked for ten minutes', () => {
+    const scene = two()
+    for (let relapses = 0; relapses < 3; relapses++) timeAway(scene)
+    expect(timeAway(scene)).toBeGreaterThan(300_000)
+    expect(timeAway(scene.pass(600_000))).toBeLessThan(60_000)
+  })
+
+  it('counts no relapse for an edge that it used only because no other one worked', () => {
+    const scene = two()
+    scene.there[1] = false
+    for (let failures = 0; failures < 3; failures++) {
+      scene.there[0] = false
+      scene.give({ kind: 'lost', edge: 0 })
+      scene.pass(5_000).there[0] = true
+      scene.pass(10_000)
+    }
+    scene.there[1] = true
+    expect(timeAway(scene.pass(60_000))).toBeLessThan(60_000)
+  })
+
   it('runs no health checks while the first edge works', () => {
     const scene = two().pass(3_600_000)
     expect([scene.looks, scene.uses, scene.states]).toEqual([[], [], ['healthy', 'untried']])
