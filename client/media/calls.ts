@@ -1,5 +1,7 @@
 // Decides which endpoints receive which media streams. There is one call for each pair of endpoints that share a stream.
 
+import { lacks } from '../../protocol/core/room/client/roster.ts'
+import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import {
   addressOf,
   belongsTo,
@@ -10,6 +12,10 @@ import {
   watchNetwork,
 } from '../core/index.ts'
 import { Call } from './call.ts'
+
+/** A peer may see us join a room before we have its list of members. Its signals wait this long for that list, up to this total size. */
+const EARLY_MS_MAX = 30_000
+const EARLY_BYTES_MAX = 256_000
 
 interface SharedStream {
   readonly room: RoomAccess
@@ -22,6 +28,8 @@ export class Calls {
   readonly #shared = new Set<SharedStream>()
   /** The active calls, keyed by connection id. */
   readonly #calls = new Map<string, Call>()
+  /** The signals of endpoints that may not call us yet. */
+  #early: { readonly from: Endpoint; readonly bytes: Uint8Array; readonly atMs: number }[] = []
   readonly #stopWatching: () => void
 
   constructor(host: FeatureHost) {
@@ -51,8 +59,23 @@ export class Calls {
     return [...this.#calls.values()].some(({ isActive }) => isActive)
   }
 
-  receive(from: Endpoint, bytes: Uint8Array): void {
-    this.#call(from).receive(bytes)
+  /** An answer reveals our addresses, so only a member with the right `send` can start a call. */
+  receive(from: Endpoint, bytes: Uint8Array, atMs = performance.now()): void {
+    const mayCall = this.#memberships(from.connectionId).some((member) => !lacks(member, DENIED.send))
+    if (mayCall || this.#calls.has(from.connectionId)) return this.#call(from).receive(bytes)
+    this.#early = this.#early.filter(isRecent)
+    // Small signals count as 1 kB, which bounds their number too.
+    const own = this.#early.filter((signal) => signal.from.id === from.id)
+    const size = own.reduce((sum, signal) => sum + Math.max(1_000, signal.bytes.length), bytes.length)
+    if (size > EARLY_BYTES_MAX) this.#host.dropped('not-allowed')
+    else this.#early.push({ from, bytes, atMs })
+  }
+
+  /** Returns the endpoint as each of the application's rooms that it is in describes it. */
+  #memberships(connectionId: string): Endpoint[] {
+    return this.#host.rooms.all.flatMap(({ members }) =>
+      members.filter((member) => member.connectionId === connectionId),
+    )
   }
 
   /** Sends each member the streams that are meant for it, and ends the calls with members who have left. */
@@ -72,9 +95,11 @@ export class Calls {
     for (const { endpoint, rooms } of streams.values()) this.#call(endpoint).send(rooms, streams.size)
     for (const [connectionId, call] of this.#calls) {
       if (!streams.has(connectionId)) call.send(new Map(), streams.size)
-      if (call.hasLeft) this.#end(connectionId, call)
+      if (call.hasLeft || this.#memberships(connectionId).length === 0) this.#end(connectionId, call)
       else call.announce()
     }
+    for (const { from, bytes, atMs } of this.#early.splice(0).filter(isRecent))
+      this.receive(from, bytes, atMs)
   }
 
   close(): void {
@@ -93,6 +118,8 @@ export class Calls {
     call.close()
   }
 }
+
+const isRecent = ({ atMs }: { readonly atMs: number }) => performance.now() - atMs < EARLY_MS_MAX
 
 function isTo(endpoint: Endpoint, to: To): boolean {
   const { connectionId = endpoint.connectionId } = addressOf(to)

@@ -4,6 +4,7 @@
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
+import type { Endpoint } from '../../client/core/index.ts'
 import type { Room, Waypost } from '../../client/index.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { newRoom } from '../support/clients.ts'
@@ -137,6 +138,32 @@ describe('a call', () => {
     await flows(bob)
     expect(await receivedBy(eve)).toEqual([])
     await expect.poll(() => reportOf(bob)).toMatchObject({ media: [{ state: 'connected' }] })
+  })
+
+  it("does not answer a linked peer until that peer is in one of the application's rooms", async () => {
+    const [hidden, room] = [newRoom(), newRoom()]
+    const [eve, bob] = [await join('Eve', newRoom()), await join('Bob', room)]
+    await bob.evaluate((name) => void sdk.hostOf(globalThis.call.waypost, 'probe').rooms.join(name), hidden)
+    await eve.evaluate(async (name) => {
+      const host = sdk.hostOf(globalThis.call.waypost, 'media')
+      const linked = new Promise<Endpoint>((resolve) => host.onPeer(resolve))
+      await host.rooms.join(name).wait()
+      for (const { endpoint } of host.links.all) host.links.connect(endpoint)
+      const pc = new RTCPeerConnection()
+      pc.addTransceiver('audio')
+      const offer = JSON.stringify({ description: await pc.createOffer() })
+      await host.send(await linked, new TextEncoder().encode(offer))
+    }, hidden)
+    // The status exists as soon as the code for calls has loaded and received the offer.
+    await expect.poll(async () => (await reportOf(bob)).media).toEqual([])
+
+    await eve.evaluate(async (name) => {
+      globalThis.call.room = await globalThis.call.waypost.join(name)
+    }, room)
+    await expect.poll(async () => (await reportOf(bob)).media).toHaveLength(1)
+    // The offer named no room, but the call still ends with the membership.
+    await eve.evaluate(() => globalThis.call.room.close())
+    await expect.poll(async () => (await reportOf(bob)).media).toEqual([])
   })
 
   it('recommends a TURN server in its status if it has not connected after ten seconds', async () => {
