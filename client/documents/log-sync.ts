@@ -103,8 +103,8 @@ export class LogSync {
   isSynced = false
   /** Why the edge or `token()` refused the socket, while the problem is `refused`. */
   refusal: Refusal | undefined
-  /** True if the edge refused this admin's last attempt to rotate the keys, as it does if the token is read-only. */
-  isRotationRefused = false
+  /** The edge's answer to this admin's last attempt to rotate the keys. It is `not-allowed` if the token is read-only. */
+  rotationResult: RequestResult | undefined
   readonly rosterTasks = new Set<RosterTask>()
   readonly #options: LogSyncOptions
   readonly #content: LogContent
@@ -247,6 +247,11 @@ export class LogSync {
     return this.#options.membership.isWriter && !this.#hasNewerSchema
   }
 
+  /** True if this client's edits may go to other clients, live or over links. */
+  get maySend(): boolean {
+    return this.mayAppend && !this.#options.membership.mustRotate
+  }
+
   get #hasNewerSchema(): boolean {
     return this.#content.schema > this.#options.schema
   }
@@ -367,12 +372,14 @@ export class LogSync {
 
   async #sendDue(connection: LogConnection, isUrgent = false): Promise<void> {
     if (!this.#isCurrent || connection.isBehind || (await this.#changeRoster(connection))) return
-    const { device, time, adoption } = this.#options
+    const { device, time, adoption, membership } = this.#options
     const isDue = device.pending.size > 0 && (isUrgent || this.#dueAtMs <= time.nowMs())
     if (isDue) adoption.adoptAndCount(isUrgent ? Number.POSITIVE_INFINITY : time.nowMs())
     const edit = isDue && this.mayAppend ? device.nextEdit(0, this.#options.difference()) : undefined
     if (edit !== undefined) {
-      const result = await this.#content.append(connection, edit, this.#options.schema)
+      const result = membership.mustRotate
+        ? this.rotationResult
+        : await this.#content.append(connection, edit, this.#options.schema)
       this.#writeProblem = result && PROBLEMS[result]
       const waitMs = this.#writeProblem ? DOCUMENT_RETRY_MS : APPEND_PERIOD_MS
       this.#appendAtMs = time.nowMs() + waitMs
@@ -390,7 +397,7 @@ export class LogSync {
     const isChange = (result?: RequestResult) => result === 'ok' || result === 'stale'
     const due = (await membership.join()) ?? (await membership.remove(undefined, dateMs()))
     const dueResult = due && (await append(due))
-    this.isRotationRefused = due?.kind === 'remove' && dueResult === 'not-allowed'
+    this.rotationResult = due?.kind === 'remove' ? dueResult : undefined
     if (isChange(dueResult)) return true
     if (due?.kind === 'join' && dueResult !== 'quota') membership.invitation = undefined
     // A member could show us a `leave` that the edge never gets, and its removal would then seem to be done.

@@ -112,6 +112,18 @@ export class Membership {
     return this.roster.active.some(({ role }) => role === 'read')
   }
 
+  /**
+   * True if this is an admin whose former identity, which may have been stolen, still has the current keys. It must send no edit until it
+   * has rotated them, or an edge that helps the thief would only have to refuse the rotation.
+   */
+  get mustRotate(): boolean {
+    const { roster, slot, former } = this
+    if (slot?.role !== 'admin' || !roster.needsNewKeys) return false
+    const isFormer = ({ number, id }: RosterSlot) =>
+      number === slot.replaces?.slot || former.some((keys) => equalBytes(keys.id, id))
+    return roster.slots.some((each) => each.until > (roster.epochs.at(-1)?.since ?? 0) && isFormer(each))
+  }
+
   get #lastHash(): Uint8Array {
     return this.roster.hashAt(this.roster.version)
   }

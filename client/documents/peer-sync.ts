@@ -155,11 +155,15 @@ export class PeerSync {
       .map(([peer]) => peer)
   }
 
-  /** Peers that open a document with its password are not listed in the roster. Knowing the key is their proof of membership. */
+  /**
+   * Peers that open a document with its password are not listed in the roster. Knowing the key is their proof of membership. An invitation
+   * has no role until it is used, or its holder could link with the invitation's key, and so take part unlisted and after the expiry.
+   */
   #roleOf({ name, id, denied }: SyncPeer) {
     if (denied() === undefined || (this.#isSuspended && name !== '')) return undefined
     const { hasPassword, roster } = this.#options.membership
-    return hasPassword ? 'write' : roster.find(id)?.role
+    const slot = roster.find(id)
+    return hasPassword ? 'write' : slot?.invitation ? undefined : slot?.role
   }
 
   /** Sends our state vector. The peer replies to a `hello` with its own, so that both sides catch up. */

@@ -80,7 +80,7 @@ async function move(
   const { promise, resolve, reject } = Promise.withResolvers<boolean>()
   replica.onChange = () => {
     const hasMoved = membership.slot !== undefined && !former.some((keys) => roster.find(keys.id))
-    const rotates = membership.slot?.role === 'admin' && !isUnopened && !log.isRotationRefused
+    const rotates = membership.slot?.role === 'admin' && !isUnopened && log.rotationResult !== 'not-allowed'
     if (hasMoved && !(rotates && roster.needsNewKeys)) resolve(true)
     else if (log.problem === 'quota') reject(new WaypostError('quota', 'a quota of the edge is used up'))
     else if (['removed', 'refused', 'unverified', 'too-large', 'internal'].includes(log.problem ?? ''))

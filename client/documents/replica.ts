@@ -122,7 +122,7 @@ export class Replica {
       doc,
       membership,
       presence: this.presence,
-      mayShare: () => this.log.mayAppend || device.pending.size === 0,
+      mayShare: () => this.log.maySend || device.pending.size === 0,
       dateMs: ports.dateMs,
       addRoster: (entries, isAllowed) => this.log.addRoster(entries, isAllowed),
       apply: (update, from) => this.#applyUnlogged(update, from),
@@ -167,7 +167,7 @@ export class Replica {
       this.#unsent.push(update)
       this.#sendEdits()
     }
-    if (this.peers.isActive && (!isLocal || this.log.mayAppend))
+    if (this.peers.isActive && (!isLocal || this.log.maySend))
       this.#enqueue('out', () => this.peers.forward('update', update, from))
     if (isLocal) this.#addPending(update, 0)
   }
@@ -238,7 +238,7 @@ export class Replica {
     this.#enqueue('out', async () => {
       const { keys, hasReaders } = this.membership
       const content = mergeInHalves(contents)
-      if (keys === undefined || content.length > LIVE_BYTES_MAX || (kind === 'edit' && !this.log.mayAppend))
+      if (keys === undefined || content.length > LIVE_BYTES_MAX || (kind === 'edit' && !this.log.maySend))
         return
       const sealed = await (kind === 'edit' ? keys.sealLive(content, hasReaders) : keys.seal(kind, content))
       this.log.send(documentFrame(kind, 0, sealed))

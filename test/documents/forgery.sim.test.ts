@@ -1,6 +1,7 @@
 // Tests that members who may not write cannot show forged text to others, even though the edge relays whatever they send.
 
 import { expect, it } from 'vitest'
+import * as Y from 'yjs'
 import type { Replica } from '../../client/documents/replica.ts'
 import type { LogClient } from '../../durable-objects/documents/log-server.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
@@ -8,8 +9,9 @@ import type { EpochKeys } from '../../protocol/documents/crypto/keys.ts'
 import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
 import type { DocumentRole } from '../../protocol/documents/entry.ts'
 import { documentFrame } from '../../protocol/documents/frames.ts'
+import { INVITATION_LIFETIME_MS } from '../../protocol/documents/limits.ts'
 import type { RosterSlot } from '../../protocol/documents/roster.ts'
-import type { SimulatedDevice } from './simulation/device.ts'
+import { link, SimulatedDevice } from './simulation/device.ts'
 import { SimulatedDocument } from './simulation/document.ts'
 import { FORBIDDEN, forbiddenUpdate } from './simulation/hostile-device.ts'
 
@@ -92,4 +94,45 @@ it('does not report a demotion as done if the edge refuses the rotation that com
   Object.assign(changeRole(eve, 'read'), { resolve, reject })
   await document.pass(5_000)
   expect([await outcome, roster.epoch]).toEqual(['not-allowed', 0])
+})
+
+it('exchanges nothing with a linked peer that uses an expired invitation as its identity', async () => {
+  const document = await SimulatedDocument.create(1)
+  const { owner: ada, edge } = document
+  replicaOf(ada).doc.getText('body').insert(0, 'secret')
+  await document.settle([ada])
+  const eve = new SimulatedDevice(document, 'eve', {
+    id: ada.access.id,
+    self: await document.invite('write'),
+  })
+  await eve.openTab()
+  await document.pass(1_000)
+  expect(keysOf(eve), 'Eve reads the roster while the invitation is valid').toBeDefined()
+  eve.kill(...eve.tabs)
+  ada.kill(...ada.tabs)
+  await document.pass(INVITATION_LIFETIME_MS + 1_000)
+  edge.unreachable.add('eve')
+  link(document, [await ada.openTab(), await eve.openTab()])
+  await document.pass(5_000)
+  Y.applyUpdate(replicaOf(eve).doc, forbiddenUpdate())
+  await document.pass(5_000)
+  expect([replicaOf(eve).doc.getText('body').toString(), isFooled(ada)]).toEqual(['', false])
+})
+
+it("known limit: a writer from whom the edge hides a removal appends the removed writer's edit as its own", async () => {
+  const { document, edge, admin, ada, eve } = await create('write')
+  const cy = await document.admit('cy', 'write')
+  const { number } = admin.membership.roster.find(cy.access.self.id) as RosterSlot
+  const socket = [...edge.server.clients].find(({ record }) => record.slot === number) as LogClient
+  const { send } = socket
+  socket.send = () => {}
+  const old = keysOf(eve)
+  document.changeRoster(admin, () => admin.membership.remove(eve.access.self.id, 0))
+  await document.pass(5_000)
+  expect(admin.membership.roster.epoch).toBe(1)
+  send(documentFrame('edit', 0, await old.sealLive(forbiddenUpdate(), true)))
+  await document.pass(1_000)
+  edge.cut()
+  await document.settle([cy, ada])
+  expect(isFooled(ada)).toBe(true)
 })

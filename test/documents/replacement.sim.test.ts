@@ -11,9 +11,10 @@ import {
   memberRecord,
   openEpochs,
 } from '../../protocol/documents/crypto/keys.ts'
-import type { DocumentRole, LogEntry } from '../../protocol/documents/entry.ts'
+import { type DocumentRole, type LogEntry, parseLogEntry } from '../../protocol/documents/entry.ts'
+import { documentFrame, RESULTS } from '../../protocol/documents/frames.ts'
 import { KEY_ENVELOPE_BYTES, REPLACEMENTS_MAX, type RosterSlot } from '../../protocol/documents/roster.ts'
-import { SimulatedDevice } from './simulation/device.ts'
+import { link, SimulatedDevice, type SimulatedTab } from './simulation/device.ts'
 import { SimulatedDocument } from './simulation/document.ts'
 
 const replicaOf = ({ replica }: SimulatedDevice) => replica as Replica
@@ -57,6 +58,41 @@ it.each(['read', 'write', 'admin'] as const)(
     expect(opened, 'the old key has no keys for the new epoch, even with help from the edge').toHaveLength(1)
     expect(replicaOf(await replace(document, bob)).membership.slot, 'a thief comes too late').toBeUndefined()
     expect(bodyOf(await document.admit('cy', 'read')).toString()).toBe(`${before}b`)
+  },
+)
+
+it.each(['refuses', 'ignores'])(
+  'an admin who has replaced its key sends no edit under the stolen keys while the edge %s the rotation',
+  async (how) => {
+    const { document, roster, ada, bob } = await create('admin')
+    const { server } = document.edge
+    const receive = server.receive.bind(server)
+    server.receive = (client, frame) => {
+      if (frame.kind !== 'append' || parseLogEntry(frame.payload).kind !== 'remove')
+        return receive(client, frame)
+      if (how === 'refuses') client.send(documentFrame('result', RESULTS.indexOf('not-allowed')))
+      return undefined
+    }
+    const next = await replace(document, bob)
+    bodyOf(next).insert(0, 'a')
+    await document.pass(10_000)
+    expect([roster.epoch, server.log.head.seq, bodyOf(ada).toString()]).toEqual([0, 0, ''])
+    if (how === 'refuses') expect(replicaOf(next).log.problem).toBe('read-only')
+
+    // A linked member would append the edit under the same keys.
+    document.edge.unreachable.add(next.name)
+    document.edge.cut()
+    link(document, [...ada.tabs, ...next.tabs] as [SimulatedTab, SimulatedTab])
+    await document.pass(5_000)
+    bodyOf(next).insert(1, 'b')
+    await document.pass(5_000)
+    expect(bodyOf(ada).toString()).toBe('')
+
+    server.receive = receive
+    document.edge.unreachable.clear()
+    document.edge.cut()
+    await document.settle([next, ada])
+    expect([roster.epoch, bodyOf(ada).toString()]).toEqual([1, 'ab'])
   },
 )
 
