@@ -155,15 +155,15 @@ describe('a call', () => {
       await host.send(await linked, new TextEncoder().encode(offer))
     }, hidden)
     // The status exists as soon as the code for calls has loaded and received the offer.
-    await expect.poll(async () => (await reportOf(bob)).media).toEqual([])
+    await expect.poll(() => reportOf(bob)).toMatchObject({ media: [] })
 
     await eve.evaluate(async (name) => {
       globalThis.call.room = await globalThis.call.waypost.join(name)
     }, room)
-    await expect.poll(async () => (await reportOf(bob)).media).toHaveLength(1)
+    await expect.poll(() => reportOf(bob)).toMatchObject({ media: [{ peer: expect.any(String) }] })
     // The offer named no room, but the call still ends with the membership.
     await eve.evaluate(() => globalThis.call.room.close())
-    await expect.poll(async () => (await reportOf(bob)).media).toEqual([])
+    await expect.poll(() => reportOf(bob)).toMatchObject({ media: [] })
   })
 
   it('recommends a TURN server in its status if it has not connected after ten seconds', async () => {
