@@ -29,7 +29,7 @@ const SMALL = /\/tokens\.ts$/
  * chunks would need more requests, and the entry file would have to list them all.
  */
 const LATER =
-  /\/(client|protocol)\/core\/(?!.*(identity\/|storage\/|access\/|blake3|tunnel-socket|tunnel\/events))/
+  /\/(client|protocol)\/core\/(?!.*(identity\/|storage\/|access\/|blake3|pure-ed25519|tunnel-socket|tunnel\/events))/
 
 /**
  * The package keeps its names, layout and doc comments, but its constants are folded into the code that uses them. An application's bundler
