@@ -125,7 +125,7 @@ export class Actor {
     const { transport, activities, callsPerSecond = 3, hasLogin = false } = this.options
     const identity = this.identity && { name: this.identity, directory: this.directory }
     const device = identity ? this.device : name
-    record(history, { type: 'started', client: name, identity: this.identity ?? name, device })
+    record(history, { type: 'started', client: name, identity: this.identity ?? name, device, hasLogin })
     await runtime.call(name, 'setConditions', this.#conditions)
     const options = {
       name,

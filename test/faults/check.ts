@@ -259,12 +259,19 @@ function* earlyLeave(timeline: Timeline) {
       .deliveriesBetween(peer, leave.client)
       .findLast(({ kind, atMs }) => ROOM_MESSAGES.includes(kind) && atMs < leave.atMs)
     const call = last && timeline.calls.get(last.key)!
+    const roomOf = (name: ClientName, untilMs: number) =>
+      timeline
+        .all('state')
+        .findLast(({ of, client, atMs }) => of === 'room' && client === name && atMs <= untilMs)
     // Two peers use one link for all their rooms, so another room can relay their messages while this one is still unreachable.
-    const room = timeline
-      .all('state')
-      .findLast(({ of, client, atMs }) => of === 'room' && client === leave.client && atMs <= leave.atMs)
+    const room = roomOf(leave.client, leave.atMs)
     const wasCutOff = room?.state === 'reconnecting' && room.atMs <= graceStartMs
     if (wasCutOff && last?.via === 'relay' && faults.length > 0) continue
+    // On a closed edge, a direct link does not keep a peer that the edge has reported as missing. We cannot hear of its return while we are
+    // cut off ourselves.
+    const wasMissing = roomOf(peer, graceStartMs)?.state === 'reconnecting' && room?.state === 'reconnecting'
+    if (timeline.clients.get(peer)?.hasLogin && wasMissing && last?.via === 'direct' && faults.length > 0)
+      continue
     if (faults.length === 0) yield `${text}, although neither had a fault a grace period earlier`
     else if (call !== undefined && call.atMs > graceStartMs + SLACK_MS)
       yield `${text}, soon after ${timeline.describe(call)}`

@@ -103,6 +103,7 @@ export type ClusterEvent =
       readonly client: ClientName
       readonly identity: string
       readonly device: string
+      readonly hasLogin?: boolean
     }
   | { readonly type: 'ended'; readonly client: ClientName; readonly how: 'killed' | 'closed' }
   | {
