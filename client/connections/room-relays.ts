@@ -84,7 +84,7 @@ export class RoomRelays {
         .send(endpointOf(frame.to), frame, { forOthers: true })
         .then(() => this.#queue.settled(frame))
     }
-    this.#drainTimer = this.#queue.waiting.length > 0 ? setTimeout(() => this.#drain(), DRAIN_MS) : undefined
+    this.#drainTimer = this.#queue.isEmpty ? undefined : setTimeout(() => this.#drain(), DRAIN_MS)
   }
 
   #tick(): void {

@@ -1,6 +1,6 @@
 // The choice of a relay among the members of a room, the reputation of relays, and what a relay agrees to forward.
 
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { ForwardingQueue } from '../../protocol/connections/bandwidth/forwarding-queue.ts'
 import { encodeFrame, type RelayOffer, tryDecodeFrame } from '../../protocol/connections/frames.ts'
 import {
@@ -172,6 +172,34 @@ it.each([
     expect((served.get('ada') ?? 0) / total()).toBeCloseTo(0.5, 1)
   },
 )
+
+it.each(['flooder', 'accomplice'])(
+  'keeps the shares of a slow receiver while the %s sends to a fast one',
+  (other) => {
+    const queue = new ForwardingQueue()
+    const [flood, honest] = [record('flooder', 60_000), record('ada', 60_000)]
+    const served: unknown[] = []
+    for (let turn = 0; turn < 10; turn++) {
+      while (queue.push(flood));
+      for (let count = 0; count < 20; count++) {
+        queue.push(record(other, 60_000, 'cat'))
+        queue.settled(queue.shift((to) => to === 'cat') as typeof flood)
+      }
+      if (turn % 2 === 0) queue.push(honest)
+      served.push(queue.shift(() => true))
+      queue.settled(served.at(-1) as typeof flood)
+    }
+    expect(served.filter((each) => each === honest).length).toBeGreaterThanOrEqual(4)
+  },
+)
+
+it('asks only once whether a receiver has bandwidth, however many records wait for it', () => {
+  const queue = new ForwardingQueue()
+  while (queue.push(record('flooder', 1)));
+  const hasBandwidth = vi.fn(() => false)
+  queue.shift(hasBandwidth)
+  expect(hasBandwidth).toHaveBeenCalledOnce()
+})
 
 it('bounds what it holds for a receiver that acknowledges nothing, and keeps serving the others', () => {
   const queue = new ForwardingQueue()

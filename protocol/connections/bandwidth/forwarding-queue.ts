@@ -1,13 +1,15 @@
 // Holds the records that a relay has yet to forward, and divides both its bandwidth and its memory equally among their senders.
 //
-// This is self-clocked fair queueing. Each record is tagged with the number of bytes that its sender will have been served once the record
-// has left, and records leave in the order of their tags. A sender with a long backlog therefore has the last records in the queue, and
-// those are the ones that are dropped when a receiver's buffer is full. An honest sender has only a small window in flight (see
-// client/core/link/circuit.ts), so the queue slows it down without dropping anything.
+// This is self-clocked fair queueing. Each sender has a position, counted in bytes, and the record that would leave its sender at the lowest
+// position goes next. Waiting records have no position of their own, because traffic to a fast receiver would move the clock past the whole
+// backlog of a slow one, and newcomers would then queue behind that backlog.
+//
+// When a receiver's buffer is full, the sender with the longest backlog loses its newest records. An honest sender has only a small window
+// in flight (see client/core/link/circuit.ts), so the queue slows it down without dropping anything.
 
 import { KIB, MIB } from '../../core/base/units.ts'
 
-/** Maximum size of the records that wait for one receiver. Beyond it, the sender with the longest backlog loses its newest records. */
+/** Maximum size of the records that wait for one receiver. */
 const WAITING_BYTES_MAX = MIB
 /** Once a receiver has this much to acknowledge, its records stay here, because the link's own queue knows nothing of their senders. */
 const UNACKNOWLEDGED_BYTES_MAX = 128 * KIB
@@ -16,52 +18,74 @@ const OVERHEAD_BYTES = 512
 
 type Forwarded = { readonly from: string; readonly to: string; readonly bytes: Uint8Array }
 
+/** The records that wait to go from one sender to one receiver. It is never empty. */
+type Flow<Item> = { readonly from: string; readonly to: string; readonly items: Item[]; cost: number }
+
 const costOf = ({ bytes }: Forwarded) => bytes.length + OVERHEAD_BYTES
 
 export class ForwardingQueue<Item extends Forwarded> {
-  readonly waiting: { readonly item: Item; readonly tag: number }[] = []
-  readonly #waitingBytes = new Map<string, number>()
+  /** A flow moves to the end when it is served, so that the flows of one sender take turns. */
+  readonly #flows = new Set<Flow<Item>>()
+  readonly #positions = new Map<string, number>()
   readonly #unacknowledgedBytes = new Map<string, number>()
-  /** The highest tag that has left. A sender without a backlog starts here, so that idling earns it no credit. */
-  #served = 0
+  /** The highest position so far. A sender moves here when it is served, and starts here, so that idling earns it no credit. */
+  #clock = 0
+
+  get isEmpty(): boolean {
+    return this.#flows.size === 0
+  }
 
   /** Adds a record. Returns false if this record or others had to be dropped. */
   push(item: Item): boolean {
-    const previous = this.waiting.findLast((each) => each.item.from === item.from)
-    const tag = Math.max(this.#served, previous?.tag ?? 0) + costOf(item)
-    this.waiting.splice(this.waiting.findLastIndex((each) => each.tag <= tag) + 1, 0, { item, tag })
-    const fits = add(this.#waitingBytes, item.to, costOf(item)) <= WAITING_BYTES_MAX
-    while ((this.#waitingBytes.get(item.to) ?? 0) > WAITING_BYTES_MAX)
-      this.#remove(this.waiting.findLastIndex((each) => each.item.to === item.to))
+    const { from, to } = item
+    const flowsToReceiver = () => [...this.#flows].filter((flow) => flow.to === to)
+    const flow = flowsToReceiver().find((each) => each.from === from) ?? { from, to, items: [], cost: 0 }
+    flow.items.push(item)
+    flow.cost += costOf(item)
+    this.#flows.add(flow)
+    if (!this.#positions.has(from)) this.#positions.set(from, this.#clock)
+    const isOverfull = () => flowsToReceiver().reduce((sum, { cost }) => sum + cost, 0) > WAITING_BYTES_MAX
+    const fits = !isOverfull()
+    while (isOverfull()) {
+      const longest = flowsToReceiver().reduce((one, other) => (other.cost > one.cost ? other : one))
+      this.#remove(longest, -1)
+    }
     return fits
   }
 
   /** Returns the next record whose receiver is ready for it. The caller must pass it to `settled` once it is acknowledged or lost. */
   shift(hasBandwidth: (to: string) => boolean): Item | undefined {
-    const at = this.waiting.findIndex(
-      ({ item: { to } }) =>
-        (this.#unacknowledgedBytes.get(to) ?? 0) < UNACKNOWLEDGED_BYTES_MAX && hasBandwidth(to),
-    )
-    const next = this.waiting[at]
+    const isReady = (to: string) =>
+      (this.#unacknowledgedBytes.get(to) ?? 0) < UNACKNOWLEDGED_BYTES_MAX && hasBandwidth(to)
+    const ready = new Map<string, Flow<Item>>()
+    for (const flow of this.#flows) if (!ready.has(flow.from) && isReady(flow.to)) ready.set(flow.from, flow)
+    const endOf = ({ from, items }: Flow<Item>) => (this.#positions.get(from) ?? 0) + costOf(items[0] as Item)
+    const [next] = [...ready.values()].sort((one, other) => endOf(one) - endOf(other))
     if (next === undefined) return undefined
-    this.#remove(at)
-    this.#served = Math.max(this.#served, next.tag)
-    add(this.#unacknowledgedBytes, next.item.to, costOf(next.item))
-    return next.item
+    this.#clock = Math.max(this.#clock, endOf(next))
+    this.#positions.set(next.from, this.#clock)
+    this.#flows.delete(next)
+    this.#flows.add(next)
+    const item = this.#remove(next, 0)
+    add(this.#unacknowledgedBytes, item.to, costOf(item))
+    return item
   }
 
   settled(item: Item): void {
     add(this.#unacknowledgedBytes, item.to, -costOf(item))
   }
 
-  #remove(at: number): void {
-    for (const { item } of this.waiting.splice(at, 1)) add(this.#waitingBytes, item.to, -costOf(item))
+  #remove(flow: Flow<Item>, at: number): Item {
+    const [item] = flow.items.splice(at, 1) as [Item]
+    flow.cost -= costOf(item)
+    if (flow.items.length === 0) this.#flows.delete(flow)
+    if (![...this.#flows].some(({ from }) => from === flow.from)) this.#positions.delete(flow.from)
+    return item
   }
 }
 
-function add(totals: Map<string, number>, key: string, bytes: number): number {
+function add(totals: Map<string, number>, key: string, bytes: number): void {
   const total = (totals.get(key) ?? 0) + bytes
   if (total === 0) totals.delete(key)
   else totals.set(key, total)
-  return total
 }
