@@ -28,8 +28,8 @@ export class Calls {
   readonly #shared = new Set<SharedStream>()
   /** The active calls, keyed by connection id. */
   readonly #calls = new Map<string, Call>()
-  /** The signals of endpoints that may not call us yet. */
-  #early: { readonly from: Endpoint; readonly bytes: Uint8Array; readonly atMs: number }[] = []
+  /** The signals of endpoints that may not call us yet, oldest first. */
+  readonly #early: { readonly from: Endpoint; readonly bytes: Uint8Array; readonly atMs: number }[] = []
   readonly #stopWatching: () => void
 
   constructor(host: FeatureHost) {
@@ -59,16 +59,20 @@ export class Calls {
     return [...this.#calls.values()].some(({ isActive }) => isActive)
   }
 
-  /** An answer reveals our addresses, so only a member with the right `send` can start a call. */
-  receive(from: Endpoint, bytes: Uint8Array, atMs = performance.now()): void {
-    const mayCall = this.#memberships(from.connectionId).some((member) => !lacks(member, DENIED.send))
-    if (mayCall || this.#calls.has(from.connectionId)) return this.#call(from).receive(bytes)
-    this.#early = this.#early.filter(isRecent)
+  receive(from: Endpoint, bytes: Uint8Array): void {
+    if (this.#mayCall(from)) return this.#call(from).receive(bytes)
+    while (this.#early[0] !== undefined && !isRecent(this.#early[0])) this.#early.shift()
     // Small signals count as 1 kB, which bounds their number too.
     const own = this.#early.filter((signal) => signal.from.id === from.id)
     const size = own.reduce((sum, signal) => sum + Math.max(1_000, signal.bytes.length), bytes.length)
     if (size > EARLY_BYTES_MAX) this.#host.dropped('not-allowed')
-    else this.#early.push({ from, bytes, atMs })
+    else this.#early.push({ from, bytes, atMs: performance.now() })
+  }
+
+  /** An answer reveals our addresses, so only a member with the right `send` can start a call. */
+  #mayCall({ connectionId }: Endpoint): boolean {
+    const maySend = (member: Endpoint) => !lacks(member, DENIED.send)
+    return this.#calls.has(connectionId) || this.#memberships(connectionId).some(maySend)
   }
 
   /** Returns the endpoint as each of the application's rooms that it is in describes it. */
@@ -98,8 +102,9 @@ export class Calls {
       if (call.hasLeft || this.#memberships(connectionId).length === 0) this.#end(connectionId, call)
       else call.announce()
     }
-    for (const { from, bytes, atMs } of this.#early.splice(0).filter(isRecent))
-      this.receive(from, bytes, atMs)
+    for (const signal of this.#early.splice(0).filter(isRecent))
+      if (this.#mayCall(signal.from)) this.#call(signal.from).receive(signal.bytes)
+      else this.#early.push(signal)
   }
 
   close(): void {

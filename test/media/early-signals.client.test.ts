@@ -1,0 +1,22 @@
+// Linked peers outside the application's rooms can make us hold their signals, but must not be able to freeze the page with them.
+
+import { expect, it, onTestFinished, vi } from 'vitest'
+import type { Endpoint, FeatureHost } from '../../client/core/index.ts'
+import { Calls } from '../../client/media/calls.ts'
+
+it('does not compare all held signals with each other when a signal arrives or the members change', () => {
+  const host = { showStatus: vi.fn(), onPeer: vi.fn(), dropped: vi.fn(), rooms: { all: [] } }
+  const calls = new Calls(host as unknown as FeatureHost)
+  const now = vi.spyOn(performance, 'now')
+  onTestFinished(() => {
+    now.mockRestore()
+    calls.close()
+  })
+  const signals = 300
+  for (let count = 0; count < signals; count++)
+    calls.receive({ id: `${count % 3}`, connectionId: `${count % 3}` } as Endpoint, new Uint8Array(1))
+  calls.membersChanged()
+  expect(host.dropped).not.toHaveBeenCalled()
+  // Each check of a signal's age reads the clock.
+  expect(now.mock.calls.length).toBeLessThan(5 * signals)
+})
