@@ -221,7 +221,7 @@ export class RosterPresence {
     return signer
   }
 
-  /** A client that has never had any presence publishes an empty entry, so that rooms without presence need no certificates. */
+  /** Without presence, a client's first join gets an empty entry, which needs no certificate. Later versions must be signed to count. */
   async #sign(values: readonly unknown[]): Promise<Uint8Array> {
     const presence = encodeCbor(values, 'presence')
     if (equalBytes(presence, encodeCbor([1, {}], 'presence'))) return new Uint8Array()
