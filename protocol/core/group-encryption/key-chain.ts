@@ -15,7 +15,7 @@ import { SIGNATURE_BYTES } from './limits.ts'
 /**
  * Maximum number of consecutive lost broadcasts that a receiver can skip. Skipping a broadcast takes one hash, so skipping the maximum
  * number takes 8 ms in JavaScript, or 40 ms with a slow WebCrypto. After a longer gap, the frame is dropped as `too-far` and the receiver
- * requests a newer key. Only the sender can cause that work, because the signature is verified first.
+ * requests a newer key. Only the sender can cause that work, because the signature is verified first, and receiver.ts limits how often.
  */
 export const BROADCAST_STEPS_MAX = 256
 
@@ -106,19 +106,24 @@ export class ReceiverChain {
     return this.#lost
   }
 
-  /** Calls must not overlap. Invalid input returns a drop reason, and never rejects. */
-  async open(aad: Uint8Array, { counter, sealed }: SealedFrame): Promise<Uint8Array | DropReason> {
+  /** Calls must not overlap. Invalid input returns a drop reason, and never rejects. `maySkip` is asked only about signed frames. */
+  async open(
+    aad: Uint8Array,
+    { counter, sealed }: SealedFrame,
+    maySkip = (_steps: number) => true,
+  ): Promise<Uint8Array | DropReason> {
     if (this.#erased) return 'key-erased'
     if (counter < this.#first) return 'earlier'
     if (counter < this.#counter) return 'passed'
     const [ciphertext, signature] = [sealed.subarray(0, -SIGNATURE_BYTES), sealed.subarray(-SIGNATURE_BYTES)]
     const isSigned = this.#ed25519.verify(this.#verifyingKey, signature, concat([aad, ciphertext]))
     if (!(await isSigned.catch(() => false))) return 'signature'
-    if (counter - this.#counter > BROADCAST_STEPS_MAX) {
+    const steps = counter - this.#counter
+    if (steps > BROADCAST_STEPS_MAX || (steps > 0 && !maySkip(steps))) {
       this.#lost = true
       return 'too-far'
     }
-    const there = await this.#walk(counter - this.#counter)
+    const there = await this.#walk(steps)
     const { key, nonce } = await messageKey(this.#suite, there)
     const padded = await key.open(nonce, aad, ciphertext)
     if (padded !== undefined) this.#moveTo(await nextChain(this.#suite.hash, there), counter + 1)

@@ -4,6 +4,7 @@
 import { equalBytes, utf8 } from '../base/bytes.ts'
 import type { DropReason } from '../base/drops.ts'
 import { Queue } from '../base/queue.ts'
+import { FULL, type Rate, take } from '../base/token-bucket.ts'
 import { MIB } from '../base/units.ts'
 import { DEPARTED_GRACE_MS, LINK_OVERHEAD_BYTES } from '../link/limits.ts'
 import { wipe } from '../session/handshake/key-schedule.ts'
@@ -16,7 +17,7 @@ import {
   unpad,
   writeService,
 } from './frames.ts'
-import { ReceiverChain } from './key-chain.ts'
+import { BROADCAST_STEPS_MAX, ReceiverChain } from './key-chain.ts'
 import { BROADCAST_HELD_MS } from './limits.ts'
 import type { RoomContext } from './sender.ts'
 
@@ -39,6 +40,11 @@ export const BROADCAST_HELD_BYTES_MAX = 4 * MIB
 export const KEY_REQUEST_INTERVAL_MS = 10_000
 /** Messages from a member that has left are accepted for this long, because some may still be in transit on its link. */
 export const BROADCAST_DEPARTED_MS = DEPARTED_GRACE_MS
+/**
+ * How many lost frames we skip per sender, across all its chains. Otherwise a member could make each of its tiny frames cost hundreds of
+ * hashes, while the frames of all other members wait.
+ */
+const SKIP_RATE: Rate = { perSecond: BROADCAST_STEPS_MAX, burst: 2 * BROADCAST_STEPS_MAX }
 
 interface Generation {
   readonly chain: ReceiverChain
@@ -189,6 +195,7 @@ export class BroadcastReceiver {
   #presence: Presence
   #keyRequest: KeyRequest | undefined
   #requestedAtMs = Number.NEGATIVE_INFINITY
+  #skipsPaidUntilMs = FULL
 
   /** A new receiver buffers service messages until `arrived` is called, which happens when the room announces the member. */
   constructor(context: RoomContext, from: string, budget: BufferBudget, nowMs: number) {
@@ -252,7 +259,11 @@ export class BroadcastReceiver {
   async frame(frame: SealedFrame, nowMs: number): Promise<Effects> {
     const chain = this.#generations.chain(frame.id)
     if (chain === undefined) return this.#hold(frame, nowMs)
-    const opened = await chain.open(associatedData(this.#context.tag, this.#id, frame), frame)
+    const opened = await chain.open(associatedData(this.#context.tag, this.#id, frame), frame, (steps) => {
+      const taken = take(this.#skipsPaidUntilMs, SKIP_RATE, steps, nowMs)
+      if (taken.ok) this.#skipsPaidUntilMs = taken.paidUntilMs
+      return taken.ok
+    })
     if (typeof opened === 'string') {
       if (opened === 'too-far') this.#scheduleKeyRequest(frame, nowMs)
       return [this.#drop(opened)]

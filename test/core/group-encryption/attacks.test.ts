@@ -32,6 +32,7 @@ import {
   carryService,
   company,
   ed25519,
+  fakeEd25519,
   idBytes,
   idOf,
   joins,
@@ -245,6 +246,32 @@ describe('a malicious edge', () => {
 })
 
 describe('attacks by members', () => {
+  it('cannot keep a receiver busy with frames that each skip as far as possible', async () => {
+    const members = (await company({ ...suite, ed25519: fakeEd25519 }, 3)) as Six
+    const [eve, bob, carol] = members
+    for (let count = 0; count <= BROADCAST_STEPS_MAX; count++) await eve.says('far')
+    const verifyingKey = (
+      readService(first(eve.service.map(({ bytes }) => bytes))) as ServiceMessage
+    ).body.slice(32)
+    await carryService(eve, members)
+    // Eve signs a ciphertext that does not open, so the chain stays where it is, and she can repeat the frame.
+    const { id, counter, sealed } = readFrame(eve.frames.at(-1) as Uint8Array) as SealedFrame
+    const junk = new Uint8Array(sealed.length - 64)
+    const aad = associatedData(tagOf(eve), idBytes(1), { id, counter })
+    const signer = await fakeEd25519.signingKey(verifyingKey)
+    const frame = writeFrame({ id, counter }, concat([junk, await signer.sign(concat([aad, junk]))]))
+    for (let count = 0; count < 10; count++) await bob.hears(eve.id, frame)
+    expect(bob.drops).toEqual([...Array(2).fill('unopened'), ...Array(8).fill('too-far')])
+
+    // Other senders have their own allowance, and Eve's returns with time.
+    for (const what of ['lost', 'near']) await carol.says(what)
+    carol.frames.shift()
+    await carry(carol, [bob])
+    await bob.waits(1_000)
+    await bob.hears(eve.id, eve.frames.at(-1) as Uint8Array)
+    expect(bob.said).toEqual(['near', 'far'])
+  })
+
   it('a member cannot send the broadcast of another member as its own', async () => {
     const members = await six()
     const [alice, bob, mallory] = members
