@@ -36,7 +36,9 @@ const SEALED_AT = KEY_ID_BYTES + SIZES.nonce
 const KEY_WAIT_MS = 3_000
 /** Timeout for a key request, after which we try another member. */
 const KEY_ANSWER_MS = 10_000
-/** Delay before we request a key or a certificate again from the members that failed to provide it. */
+/** After this many failed key requests, pending ones no longer keep us from creating a key, because hostile members can keep them going. */
+const KEY_FAILURES_MAX = 3
+/** Delay before we request another key from the same member, or repeat a request for its certificate. */
 export const RETRY_MS = 5_000
 /** Maximum number of unanswered certificate requests. Their answers add up to 340 kB, well below the edge's limit for slow readers. */
 export const CERTIFICATE_REQUESTS_MAX = 64
@@ -71,6 +73,7 @@ interface Author {
   hasCertificate?: true
   verifyingKey?: Uint8Array | undefined
   answerAtMs?: number
+  owesKey?: boolean
 }
 
 /** A client keeps its signing key across rooms and joins, because members may not notice that it left and joined again. */
@@ -86,8 +89,9 @@ export class RosterPresence {
   readonly #unread = new Map<Endpoint, { readonly keyId: string; readonly sealed: Uint8Array }>()
   /** The ids of the keys that we are currently requesting. */
   readonly #requested = new Set<string>()
-  /** The members that failed to provide a key, and those that owe us a certificate. `#retryLater` clears both. */
-  readonly #unanswered = new Set<Endpoint>()
+  #keyFailures = 0
+  /** The members that we have recently asked for a key, and those that owe us a certificate. `#retryLater` clears both. */
+  readonly #recentlyAsked = new Set<Endpoint>()
   readonly #certificateRequests = new Set<Endpoint>()
   #retry: ReturnType<typeof setTimeout> | undefined
   #pause: ReturnType<typeof setTimeout> | undefined
@@ -113,7 +117,7 @@ export class RosterPresence {
   async publish(presence: readonly unknown[]): Promise<void> {
     this.#presence = presence
     if (this.#ownKey !== undefined) return this.#publish(this.#ownKey)
-    if (this.#requested.size > 0 || this.#isClosed) return
+    if ((this.#requested.size > 0 && this.#keyFailures < KEY_FAILURES_MAX) || this.#isClosed) return
     if (this.#owner.isFirst) return this.#makeKey()
     this.#waiting ??= setTimeout(() => this.#makeKey(), KEY_WAIT_MS)
   }
@@ -156,12 +160,15 @@ export class RosterPresence {
       if (!this.#owner.isMember(member)) this.#unread.delete(member)
       else if (key === undefined) void this.#requestKey(member, keyId)
       else if (isEmpty || verifyingKey !== undefined) void this.#open(key, member, sealed)
-      else if (!hasCertificate && this.#requestCertificate(member)) {
-        // The entry moves to the end of the queue, so that members who never answer cannot hold up the others.
-        this.#unread.delete(member)
-        this.#unread.set(member, { keyId, sealed })
-      }
+      else if (!hasCertificate && this.#requestCertificate(member)) this.#moveToEnd(member)
     }
+  }
+
+  /** Moves a member's entry to the end of the queue, so that members who never answer cannot hold up the others. */
+  #moveToEnd(member: Endpoint): void {
+    const entry = this.#unread.get(member)
+    this.#unread.delete(member)
+    if (entry !== undefined) this.#unread.set(member, entry)
   }
 
   /** Returns true if a request was sent. */
@@ -174,15 +181,21 @@ export class RosterPresence {
     return true
   }
 
+  /** Even a member that answers is asked only once per `RETRY_MS`, because each key with a lower id makes the whole room publish again. */
   async #requestKey(member: Endpoint, id: string): Promise<void> {
-    if (this.#requested.has(id) || this.#unanswered.has(member)) return
+    const author = this.#authorOf(member)
+    if (this.#requested.has(id) || author.owesKey || this.#recentlyAsked.has(member)) return
+    author.owesKey = true
     this.#requested.add(id)
     const answer = await this.#owner.requestKey(member, id).catch(() => undefined) // The request is retried below.
     const isKey = answer instanceof Uint8Array && answer.length === SIZES.aeadKey
     if (!isKey || (await this.#addKey(answer)) !== id) {
-      this.#unanswered.add(member)
-      this.#retryLater()
+      this.#keyFailures++
+      this.#moveToEnd(member)
     }
+    author.owesKey = false
+    this.#recentlyAsked.add(member)
+    this.#retryLater()
     this.#requested.delete(id)
     this.#read() // After a failure, this requests the key from the next member that uses it.
     if (this.#ownKey === undefined && this.#presence !== undefined) await this.publish(this.#presence)
@@ -192,7 +205,7 @@ export class RosterPresence {
     if (this.#isClosed) return
     this.#retry ??= setTimeout(() => {
       this.#retry = undefined
-      this.#unanswered.clear()
+      this.#recentlyAsked.clear()
       this.#certificateRequests.clear()
       this.#read()
     }, RETRY_MS)

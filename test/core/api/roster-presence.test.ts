@@ -161,6 +161,62 @@ describe('roster presence', () => {
   })
 })
 
+describe('requests for the presence key', () => {
+  const KEY_ANSWER_MS = 10_000
+  const silence = () => new Promise((resolve) => setTimeout(resolve, KEY_ANSWER_MS))
+  const entryWith = (keyId: Uint8Array) => concat([keyId.subarray(0, 8), new Uint8Array(28)])
+
+  /** Zoe is a member that has not received any entry yet. */
+  async function withZoe(...names: string[]) {
+    const edge = new Edge()
+    const members: Member[] = []
+    for (const name of names) members.push(await edge.joins(name))
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+    const zoe = new Member((await new Edge().joins('zoe')).tab, edge, CONTEXT)
+    edge.members.set('zoe', zoe)
+    return { edge, members, zoe }
+  }
+
+  it('reach an honest member although the first two in the roster never answer', async () => {
+    const { edge, members, zoe } = await withZoe('ada', 'bob', 'cleo')
+    for (const member of members.slice(0, 2)) member.answer = silence
+    for (const [name, sealed] of edge.roster) zoe.presence.receive(edge.tabOf(name), sealed)
+    await vi.advanceTimersByTimeAsync(6 * KEY_ANSWER_MS)
+    expect(zoe.asked).toEqual(['ada', 'bob', 'cleo'])
+    await vi.waitFor(() => expect(zoe.seen.get('cleo')).toBe('I am cleo'), { timeout: 20_000 })
+  })
+
+  it('do not keep us from publishing if members keep naming keys that they never provide', async () => {
+    const { edge, members, zoe } = await withZoe('ada', 'bob')
+    for (const member of members) member.answer = silence
+    for (let second = 0; second < 60; second++) {
+      for (const { tab } of members.slice(0, second < 7 ? 1 : 2))
+        zoe.presence.receive(tab, entryWith(suite.random(8)))
+      if (second === 0) await zoe.presence.publish([1, 'here'])
+      await vi.advanceTimersByTimeAsync(1_000)
+    }
+    // The clock stands still from here on, so the requests never end.
+    vi.useRealTimers()
+    await expect.poll(() => edge.roster.has('zoe')).toBe(true)
+  })
+
+  it('go to one member only once in five seconds, so that it cannot make everyone publish again and again', async () => {
+    const { members, zoe } = await withZoe('eve')
+    const [eve] = members as [Member]
+    for (let count = 0; count < 5; count++) {
+      const key = suite.random(32)
+      const id = await suite.hash.sha256(key)
+      eve.answer = () => key
+      zoe.presence.receive(eve.tab, entryWith(id))
+      if (zoe.asked.length > count)
+        await vi.waitFor(() => expect(zoe.drops).toHaveLength(count + 1), { timeout: 4_000, interval: 2 })
+    }
+    expect(zoe.asked).toEqual(['eve'])
+    await vi.advanceTimersByTimeAsync(RETRY_MS)
+    expect(zoe.asked).toEqual(['eve', 'eve'])
+  })
+})
+
 describe('signatures on roster presence', () => {
   /** Bob has neither Ada's certificate nor her presence yet, and Eve has the room's key. */
   async function beforeCertificates() {
