@@ -273,6 +273,14 @@ describe('signatures on roster presence', () => {
     expect(edge.signals).toEqual([])
   })
 
+  it('are not certified on request by a client that has signed nothing', async () => {
+    const { bob, certificate } = await beforeCertificates()
+    const edge = new Edge()
+    const ada = await edge.joins('ada', {})
+    await ada.presence.receiveCertificate(bob.tab, certificate.subarray(0, 1))
+    expect([edge.signals.length, ada.drops]).toEqual([0, ['unwanted']])
+  })
+
   it('request a limited number of certificates at a time, and let silent members hold up nobody for long', async () => {
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] })
     const edge = new Edge()
