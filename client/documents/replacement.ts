@@ -37,9 +37,13 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
     .concat(unopened.map(({ document }) => ({ name: document, schema: 0, isUnopened: true })))
     .sort((a, b) => Number(b.isUnopened) - Number(a.isUnopened))
   const lost = new Set<string>()
+  const unrotated = new Set<string>()
   const work = async () => {
-    for (let item = queue.pop(); item !== undefined; item = queue.pop())
-      if (!(await move(documents, idOf(item.name), item, next))) lost.add(item.name)
+    for (let item = queue.pop(); item !== undefined; item = queue.pop()) {
+      const outcome = await move(documents, idOf(item.name), item, next)
+      if (outcome === 'lost') lost.add(item.name)
+      if (outcome === 'unrotated') unrotated.add(item.name)
+    }
   }
   // After a failure, the other workers finish their current document, so that nothing moves once the call has rejected.
   const workers = Array.from({ length: PARALLEL_DOCUMENTS }, () => work().finally(() => queue.splice(0)))
@@ -58,11 +62,15 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
     const { sync, isInherited } = await readCatalogue(inheriting, STEP_TIMEOUT_MS)
     if (!isInherited || sync?.saved !== 'edge') throw notSynced(sync?.error)
   }
-  return { lost: [...lost].map((name) => formatUrl({ id: idOf(name) })), finish }
+  const urlsOf = (names: Set<string>) => [...names].map((name) => formatUrl({ id: idOf(name) }))
+  return { lost: urlsOf(lost), unrotated: urlsOf(unrotated), finish }
 }
 
+/** `unrotated` means that the document has moved, but still uses keys that the old identity knows. */
+type Outcome = 'moved' | 'unrotated' | 'lost'
+
 /**
- * Resolves to false if the document refuses the move. Rejects if the edge is the obstacle, except for an unopened share, with which a
+ * Resolves to `lost` if the document refuses the move. Rejects if the edge is the obstacle, except for an unopened share, with which a
  * stranger could otherwise block the replacement. We do not rotate a share's keys either, because that would download its content.
  */
 async function move(
@@ -70,21 +78,22 @@ async function move(
   id: Uint8Array,
   { schema, isUnopened }: { schema: number; isUnopened: boolean },
   next: OpenIdentity,
-): Promise<boolean> {
+): Promise<Outcome> {
   const { host } = documents
   const former = await Promise.all((next.former ?? []).map((identity) => memberOf(host, id, identity)))
   const self = await memberOf(host, id, next.identity)
   const replica = await documents.load({ id, self, former }, { doc: new Y.Doc(), schema })
   const { membership, log } = replica
   const { roster } = membership
-  const { promise, resolve, reject } = Promise.withResolvers<boolean>()
+  const { promise, resolve, reject } = Promise.withResolvers<Outcome>()
   replica.onChange = () => {
     const hasMoved = membership.slot !== undefined && !former.some((keys) => roster.find(keys.id))
     const rotates = membership.slot?.role === 'admin' && !isUnopened && log.rotationResult !== 'not-allowed'
-    if (hasMoved && !(rotates && roster.needsNewKeys)) resolve(true)
+    if (hasMoved && !roster.needsNewKeys) resolve('moved')
+    else if (hasMoved && !rotates) resolve('unrotated')
     else if (log.problem === 'quota') reject(new WaypostError('quota', 'a quota of the edge is used up'))
     else if (['removed', 'refused', 'unverified', 'too-large', 'internal'].includes(log.problem ?? ''))
-      resolve(false)
+      resolve('lost')
   }
   try {
     log.connect()
@@ -94,7 +103,7 @@ async function move(
       () => promise,
     )
   } catch (error) {
-    if (isUnopened && !host.signal.aborted) return false
+    if (isUnopened && !host.signal.aborted) return 'lost'
     throw error
   } finally {
     if (log.problem === 'removed') documents.note({ id }, { isRemoved: true })

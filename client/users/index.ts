@@ -9,7 +9,11 @@ export type { Users }
 export type DocumentMover = (
   waypost: Waypost,
   next: OpenIdentity,
-) => Promise<{ readonly lost: string[]; finish(successor: Waypost): Promise<void> }>
+) => Promise<{
+  readonly lost: string[]
+  readonly unrotated: string[]
+  finish(successor: Waypost): Promise<void>
+}>
 
 const usersOfHost = oncePer((host: FeatureHost) => new Users(host))
 

@@ -28,14 +28,15 @@ export interface ReplaceOptions {
  *
  * On an open edge, the old keys lose only the documents, and you must repeat the call with the same secret on the user's other devices.
  *
- * @returns the new id, and the URLs of the documents that could not be moved.
+ * @returns the new id and two lists of document URLs. Those in `lost` could not be moved. Those in `unrotated` have moved, but an admin has
+ * yet to change their keys, so a thief with the edge's help can still read them.
  * @example
  * const { lost } = await replaceIdentity(waypost, { secret: () => fetch('/api/new-secret'), documents: moveDocuments })
  */
 export async function replaceIdentity(
   waypost: Waypost,
   options: ReplaceOptions,
-): Promise<{ id: PeerId; lost: string[] }> {
+): Promise<{ id: PeerId; lost: string[]; unrotated: string[] }> {
   checkOptions('replaceIdentity', options, ['secret', 'documents'])
   if (typeof options?.secret !== 'function') throw new TypeError('replaceIdentity: secret must be a function')
   const { secret, documents } = options
@@ -57,7 +58,7 @@ export async function replaceIdentity(
       const note = moved && { note: Uint8Array.of(1) }
       const successor = await client.connectAs(next, isUser ? { identity: true, ...note } : undefined)
       await Promise.resolve(moved?.finish(successor)).finally(() => successor.close())
-      return { id: next.identity.id, lost: moved?.lost ?? [] }
+      return { id: next.identity.id, lost: moved?.lost ?? [], unrotated: moved?.unrotated ?? [] }
     },
   )
   // The edge closes this client during the last step. The application must not hear of that, and leave the page, before we have finished.

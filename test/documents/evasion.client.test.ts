@@ -116,7 +116,27 @@ it('an admin with a read-only token can remove nobody, but can still replace its
   await synced(copy)
   expect(await codeOf(copy.members.remove(ada.id))).toBe('not-allowed')
   await ada.close()
-  expect((await replace(mallory)).lost).toEqual([])
+  expect(await replace(mallory)).toMatchObject({ lost: [], unrotated: [spec.url] })
+})
+
+it('replaceIdentity lists a document whose rotation the edge has refused, and none that it has rotated', async () => {
+  const ada = await open(newUser('ada'))
+  const documents = [await openDocument(ada, 'spec'), await openDocument(ada, 'notes')]
+  for (const document of documents) {
+    body(document).insert(0, 'text')
+    await saved(document)
+  }
+  let refused: LogConnection | undefined
+  vi.spyOn(LogConnection.prototype, 'append').mockImplementation(async function (
+    this: LogConnection,
+    entry,
+    ...rest
+  ) {
+    if (entry.kind === 'remove') refused ??= this
+    return this === refused ? 'not-allowed' : append.call(this, entry, ...rest)
+  })
+  const urls = documents.map(({ url }) => url)
+  expect(await replace(ada)).toMatchObject({ lost: [], unrotated: [expect.toBeOneOf(urls)] })
 })
 
 it('a share that cannot be moved does not block replaceIdentity', async () => {

@@ -42,7 +42,7 @@ it('locks the old key out, and keeps the names, the roles and the unsent edits o
 
   left.doc.getMap('unsent').set('edit', true)
   await saved(left, 'device')
-  expect(await replaceIdentity(phone, replacement)).toEqual({ id, lost: [] })
+  expect(await replaceIdentity(phone, replacement)).toMatchObject({ id, lost: [] })
   await openDocument(await openAda(2, 2), bobs.url)
   await expect.poll(() => bobs.doc.getMap('unsent').get('edit')).toBe(true)
 
