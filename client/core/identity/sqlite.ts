@@ -163,7 +163,7 @@ class SqliteDatabase implements Database {
           else put.run(rowKey, bytes)
         }
         this.#connection.exec('COMMIT')
-        this.#purge ??= setAlarm(nowMs() + PURGE_DELAY_MS, () => this.#purgeLog())
+        this.#purgeSoon()
         return isValid
       } catch (problem) {
         this.#connection.exec('ROLLBACK')
@@ -172,13 +172,24 @@ class SqliteDatabase implements Database {
     })
   }
 
-  #purgeLog(): void {
+  /** While another connection uses the log, we try again later, because waiting for it would block the thread. */
+  #purgeSoon(): void {
+    this.#purge ??= setAlarm(nowMs() + PURGE_DELAY_MS, () => {
+      this.#connection.exec('PRAGMA busy_timeout = 0')
+      if (this.#purgeLog() === 'busy') this.#purgeSoon()
+      this.#connection.exec(`PRAGMA busy_timeout = ${BUSY_TIMEOUT_MS}`)
+    })
+  }
+
+  #purgeLog(): 'busy' | undefined {
     this.#purge?.cancel()
     this.#purge = undefined
     try {
-      this.#connection.exec('PRAGMA wal_checkpoint(TRUNCATE)')
+      const [result] = this.#connection.prepare('PRAGMA wal_checkpoint(TRUNCATE)').all()
+      return (result as { readonly busy: number }).busy ? 'busy' : undefined
     } catch {
       // The log still holds every commit. The next write reports a failing disk to its caller, or else tries this again.
+      return undefined
     }
   }
 
