@@ -75,12 +75,13 @@ export class Initiator {
   /** The first message. The host sends it, and repeats it until an answer arrives. */
   readonly m1: Uint8Array
   readonly #suite: Suite
-  readonly #options: InitiatorOptions
+  /** Excludes the hello, whose key pair must not outlive the state `dialled`. */
+  readonly #options: Pick<InitiatorOptions, 'identity' | 'peer'>
   readonly #h1: Promise<Uint8Array>
   #state: State
 
   static async start(suite: Suite, options: InitiatorOptions): Promise<Initiator> {
-    const { peer } = options
+    const { identity, peer } = options
     if (peer.length !== SIZES.hash) throw new RangeError('a peer id must have 32 bytes')
     const [binding, { m1, secret }] = await Promise.all([
       encodeBinding(suite.hash, options.binding),
@@ -88,12 +89,12 @@ export class Initiator {
     ])
     const h1 = suite.hash.sha256(NAME, binding, m1) // Not awaited, so that M1 can be sent sooner.
     h1.catch(() => {}) // `receive` reports the failure.
-    return new Initiator(suite, { ...options, peer: peer.slice() }, m1, h1, secret)
+    return new Initiator(suite, { identity, peer: peer.slice() }, m1, h1, secret)
   }
 
   private constructor(
     suite: Suite,
-    options: InitiatorOptions,
+    options: Pick<InitiatorOptions, 'identity' | 'peer'>,
     m1: Uint8Array,
     h1: Promise<Uint8Array>,
     secret: SecretKey,
