@@ -1,5 +1,6 @@
 // A hostile room member that sends random and corrupted frames.
 
+import { METADATA_BYTES_MAX } from '../../../protocol/core/room/server/limits.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { encode, type Frame } from '../../../protocol/core/wire/frames.ts'
@@ -87,7 +88,11 @@ export class Hostile {
       () => ({ kind: 'relay', address, payload: small }),
       () => ({ kind: 'signal', address, payload: small }),
       () => ({ kind: 'broadcast', address, payload: small }),
-      () => ({ kind: 'metadata', address: 0, metadata: random.bytes(random.pick([0, 9, 1_024, 1_025])) }),
+      () => ({
+        kind: 'metadata',
+        address: 0,
+        metadata: random.bytes(random.pick([0, 9, METADATA_BYTES_MAX, METADATA_BYTES_MAX + 1])),
+      }),
       // Pass renewals are rare here, because each one costs the room an HMAC.
       () => (random.chance(0.05) ? { kind: 'passWanted' } : { kind: 'sweep' }),
       () => ({ kind: 'pass', pass: 'A'.repeat(random.below(90)) }),
