@@ -2,17 +2,20 @@
 // simulated link, in virtual time.
 
 import { hash } from 'node:crypto'
-import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { Endpoint } from '../../../client/core/base/types.ts'
 import { Downloads } from '../../../client/core/channels/files/receive.ts'
 import { sendFile } from '../../../client/core/channels/files/send.ts'
 import { type IncomingStream, openStream, receiveStream } from '../../../client/core/channels/transfers.ts'
+import { openSuite } from '../../../client/core/identity/identity.ts'
 import { LinkStreams } from '../../../client/core/streams/link-streams.ts'
 import type { FileOptions, IncomingFile, Transfer } from '../../../client/index.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 
+// Opening the suite takes real time too, so it happens before virtual time starts.
+beforeAll(async () => void (await openSuite()))
 beforeEach(() => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'Date', 'performance'] }))
 // The real function answers from another thread, for which virtual time does not wait.
 beforeEach(
