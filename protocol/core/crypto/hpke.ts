@@ -32,6 +32,7 @@ export async function seal(
   const encapsulated = await suite.kem.encapsulate(recipient)
   if (encapsulated === undefined) return undefined
   const { key, nonce } = await schedule(suite, encapsulated.sharedSecret, how)
+  encapsulated.sharedSecret.fill(0)
   return concat([encapsulated.ciphertext, await key.seal(nonce, how.aad ?? EMPTY, plaintext)])
 }
 
@@ -45,14 +46,17 @@ export async function open(
   const sharedSecret = await recipient.decapsulate(sealed.subarray(0, SIZES.kemCiphertext))
   if (sharedSecret === undefined) return undefined
   const { key, nonce } = await schedule(suite, sharedSecret, how)
+  sharedSecret.fill(0)
   return key.open(nonce, how.aad ?? EMPTY, sealed.subarray(SIZES.kemCiphertext))
 }
 
-/** The key schedule of RFC 9180, section 5.1, without the exporter. */
+/** The key schedule of RFC 9180, section 5.1, without the exporter. It erases what it derives, and the caller erases `sharedSecret`. */
 export async function schedule(suite: Suite, sharedSecret: Uint8Array, { info, psk }: Sealing) {
   const { hash, aead } = suite
-  const labeledExtract = (salt: Uint8Array, label: string, secret: Uint8Array) =>
-    hash.extract(salt, concat([VERSION, SUITE_ID, utf8(label), secret]))
+  const labeledExtract = (salt: Uint8Array, label: string, secret: Uint8Array) => {
+    const labeled = concat([VERSION, SUITE_ID, utf8(label), secret])
+    return hash.extract(salt, labeled).finally(() => labeled.fill(0))
+  }
   const labeledExpand = (prk: Uint8Array, label: string, context: Uint8Array, length: number) =>
     hash.expand(
       prk,
@@ -67,5 +71,7 @@ export async function schedule(suite: Suite, sharedSecret: Uint8Array, { info, p
   const secret = await labeledExtract(sharedSecret, 'secret', psk?.key ?? EMPTY)
   const keyBytes = await labeledExpand(secret, 'key', context, SIZES.aeadKey)
   const nonce = await labeledExpand(secret, 'base_nonce', context, SIZES.nonce)
-  return { key: await aead.key(keyBytes), keyBytes, nonce }
+  const key = await aead.key(keyBytes)
+  for (const used of [secret, keyBytes]) used.fill(0)
+  return { key, nonce }
 }

@@ -114,14 +114,17 @@ export function expandKemSeed(seed: Uint8Array): {
   return { lattice: expanded.slice(0, 64), curve: expanded.slice(64) }
 }
 
-/** Combines the ML-KEM secret and the X25519 secret as the X-Wing specification prescribes. */
+/** Combines the ML-KEM secret and the X25519 secret as the X-Wing specification prescribes, and erases both. */
 export function combineKem(
   latticeSecret: Uint8Array,
   curveSecret: Uint8Array,
   curveCiphertext: Uint8Array,
   curvePublicKey: Uint8Array,
 ): Uint8Array {
-  return sha3_256(concat([latticeSecret, curveSecret, curveCiphertext, curvePublicKey, XWING_LABEL]))
+  const input = concat([latticeSecret, curveSecret, curveCiphertext, curvePublicKey, XWING_LABEL])
+  const sharedSecret = sha3_256(input)
+  for (const used of [latticeSecret, curveSecret, input]) used.fill(0)
+  return sharedSecret
 }
 
 /** ML-KEM-768, implemented by WebCrypto or noble. */

@@ -54,11 +54,16 @@ export function nativeHash(subtle: Subtle, importKey: ImportHmacKey = hmacImport
     extract: (salt, secret) => hmac(salt, secret),
     // Built on HMAC, because WebCrypto's HKDF cannot expand a key without extracting it first.
     expand: async (key, info, length) => {
-      const blocks: Uint8Array[] = []
-      for (let i = 1; (i - 1) * SIZES.hash < length; i++) {
-        blocks.push(await hmac(key, blocks.at(-1) ?? new Uint8Array(), info, Uint8Array.of(i)))
+      const output = new Uint8Array(length)
+      for (let at = 0, i = 1; at < length; at += SIZES.hash, i++) {
+        // The previous block is empty at first, because `subarray` then ends at zero.
+        const input = concat([output.subarray(at - SIZES.hash, at), info, Uint8Array.of(i)])
+        const block = await hmac(key, input)
+        output.set(block.subarray(0, length - at), at)
+        // Callers erase the output, which would achieve nothing if these copies remained.
+        for (const copy of [input, block]) copy.fill(0)
       }
-      return concat(blocks).slice(0, length)
+      return output
     },
   }
 }

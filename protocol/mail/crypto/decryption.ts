@@ -80,7 +80,11 @@ export async function openEnvelope(
   if (outside === undefined) return dropped('malformed')
   const candidate = await findTurn(suite, me.sessionRecords, outside)
   if (candidate !== undefined) return openLater(suite, me, candidate, outside, envelope, nowMs)
-  return hasSlot(envelope.length) ? openFirst(suite, me, outside, envelope, nowMs) : dropped('not-for-us')
+  if (!hasSlot(envelope.length)) return dropped('not-for-us')
+  const prekeys = forgetOldPrekeys(me.prekeys, nowMs)
+  const found = await findPrekey(suite, me.id, prekeys, envelope)
+  if (found === undefined) return dropped('not-for-us')
+  return openFirst(suite, me, prekeys, found, outside, envelope, nowMs).finally(() => found.shared.fill(0))
 }
 
 // ---- later messages ---------------------------------------------------------------------------------------------
@@ -230,13 +234,12 @@ async function openWithChain(
 async function openFirst(
   suite: Suite,
   me: Recipient,
+  prekeys: Prekeys,
+  found: PrekeyMatch,
   { salt }: Outside,
   envelope: Uint8Array,
   nowMs: number,
 ): Promise<OpenResult> {
-  const prekeys = forgetOldPrekeys(me.prekeys, nowMs)
-  const found = await findPrekey(suite, me.id, prekeys, envelope)
-  if (found === undefined) return dropped('not-for-us')
   const { session: id, number } = found.address
   for (const sessionRecord of me.sessionRecords) {
     const session = sessionRecord.sessions.find((one) => equalBytes(one.id, id))
@@ -317,10 +320,11 @@ async function openIntroduction(
   const sealed = envelope.slice(INTRODUCTION_AT, end)
   const bytes = await key.open(nonce, envelope.slice(0, INTRODUCTION_AT), sealed)
   const initialMessage = bytes && t.tryDecode(INITIAL_MESSAGE, bytes)
-  if (initialMessage === undefined) return 'unopened'
-  const oneTimeKey = pair?.publicKey
-  const to = { recipient: id, signedPrekey: signedKey, oneTimeKey, oneTimeId, ciphertext }
-  return acceptSession(suite, to, session.slice(), secret, initialMessage, nowMs)
+  const to = { recipient: id, signedPrekey: signedKey, oneTimeKey: pair?.publicKey, oneTimeId, ciphertext }
+  const accepted =
+    initialMessage && (await acceptSession(suite, to, session.slice(), secret, initialMessage, nowMs))
+  for (const used of [secret, psk.key]) used.fill(0)
+  return accepted ?? 'unopened'
 }
 
 async function oneTimePair(suite: Suite, prekeys: Prekeys, { oneTimeId }: Address) {

@@ -26,7 +26,7 @@ export async function firstTurn(hash: Hash, secret: Uint8Array, transcript: Uint
 
 /**
  * Derives a turn's secrets from the previous root key and the secret that the turn's ciphertext encapsulates. Both sides get the
- * same result.
+ * same result. `sharedSecret` is erased.
  */
 export async function turnSecrets(
   hash: Hash,
@@ -41,7 +41,7 @@ export async function turnSecrets(
     root: await expand(hash, prk, TURN_ROOT, about),
     chain: await expand(hash, prk, TURN_CHAIN, about),
   }
-  prk.fill(0)
+  for (const used of [sharedSecret, prk]) used.fill(0)
   return secrets
 }
 

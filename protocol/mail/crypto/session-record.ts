@@ -185,6 +185,7 @@ async function sealFirst(
   const addressed = t.encode(ADDRESS, { oneTimeId, ciphertext, session: session.id, number })
   const withAddress = concat([open, await address.key.seal(address.nonce, open, addressed)])
   const box = await introductionBox(suite, sharedSecret, recipient, { id: oneTimeId, key: psk })
+  sharedSecret.fill(0)
   const before = concat([withAddress, await box.key.seal(box.nonce, withAddress, initialMessage)])
   return sealBody(await salted(suite, messageKey, SEAL_BODY, salt), before, content, size)
 }

@@ -28,8 +28,7 @@ it.skipIf(!existsSync(folder)).each(BACKENDS)(
       expect(pair.publicKey).toEqual(hex(vector.pkRm))
       const secret = (await pair.decapsulate(hex(vector.enc))) as Uint8Array
       expect(secret).toEqual(hex(vector.shared_secret))
-      const { key, keyBytes, nonce } = await schedule(suite, secret, { info: hex(vector.info) })
-      expect(keyBytes).toEqual(hex(vector.key))
+      const { key, nonce } = await schedule(suite, secret, { info: hex(vector.info) })
       expect(nonce).toEqual(hex(vector.base_nonce))
       const [first] = vector.encryptions as unknown as Record<string, string>[]
       expect(await key.open(nonce, hex(first?.aad), hex(first?.ct))).toEqual(hex(first?.pt))

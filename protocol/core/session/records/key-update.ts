@@ -76,9 +76,10 @@ export class KeyUpdater {
     if (this.#offered !== undefined) return this.#offered.body
     if (this.#role !== 'initiator' || this.#layer.closed || !this.#layer.settled) return undefined
     const secret = await secretKey(this.#suite)
-    // Another call may have made the offer meanwhile.
-    this.#offered ??= { secret, body: concat([u32(this.#generation + 1), secret.pair.publicKey]) }
-    return this.#offered.body
+    // In the meantime, the link may have closed, or another call may have made the offer.
+    if (this.#layer.closed || this.#offered !== undefined) wipe(secret.seed)
+    else this.#offered = { secret, body: concat([u32(this.#generation + 1), secret.pair.publicKey]) }
+    return this.#offered?.body
   }
 
   async offerIfDue(nowMs: number): Promise<RekeyAnswer> {
@@ -119,7 +120,7 @@ export class KeyUpdater {
     if (made === undefined) return dropped('not-a-key')
     const answer = concat([u32(generation), made.ciphertext])
     const fresh = await this.#mix(made.sharedSecret, offer, answer)
-    if (!awaited()) return dropped('unexpected')
+    if (!awaited()) return abandon(fresh)
     this.#answered = { offer, answer }
     this.#take(fresh, nowMs, false)
     return { kind: 'send', type: 'rekeyAnswer', body: answer }
@@ -134,7 +135,7 @@ export class KeyUpdater {
     const sharedSecret = await offered.secret.pair.decapsulate(answer.subarray(GENERATION_BYTES))
     if (sharedSecret === undefined) return dropped('not-a-key')
     const fresh = await this.#mix(sharedSecret, offered.body, answer)
-    if (this.#offered !== offered || this.#layer.closed) return dropped('unexpected')
+    if (this.#offered !== offered || this.#layer.closed) return abandon(fresh)
     wipe(offered.secret.seed)
     this.#offered = undefined
     this.#take(fresh, nowMs, true)
@@ -161,6 +162,12 @@ export class KeyUpdater {
     this.#sinceMs = nowMs
     this.#layer.renew({ send: fresh[this.#role], receive: fresh[other(this.#role)] }, peerHasIt)
   }
+}
+
+/** Erases the keys of an update that was overtaken by another call, or whose link closed while they were being derived. */
+function abandon({ initiator, responder, root }: Fresh): Dropped {
+  wipe(initiator, responder, root)
+  return dropped('unexpected')
 }
 
 function u32(value: number): Uint8Array {
