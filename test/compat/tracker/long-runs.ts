@@ -1,7 +1,7 @@
 // The long runs for the tracker: tests with eight Trystero pages and eight WebTorrent pages, 20,000 hostile frames, and slow readers.
 
-import { compatRuns } from '../../support/compat/long-runs.ts'
 import { pagesRun } from '../../support/compat/pages.ts'
+import { compatRuns } from '../../support/compat/shared-runs.ts'
 import type { LongRuns } from '../../support/long-run.ts'
 import { installWebtorrent, trystero, webtorrent, wire } from './library.ts'
 

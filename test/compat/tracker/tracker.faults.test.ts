@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { hostileFrames } from '../../support/compat/attacks.ts'
-import { attack } from '../../support/compat/long-runs.ts'
+import { attack } from '../../support/compat/shared-runs.ts'
 import { wire } from './library.ts'
 
 it('hostile frames do not disturb honest clients', async () => {

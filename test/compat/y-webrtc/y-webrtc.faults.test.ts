@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { hostileFrames, slowReaders } from '../../support/compat/attacks.ts'
-import { attack } from '../../support/compat/long-runs.ts'
+import { attack } from '../../support/compat/shared-runs.ts'
 import { diesOf } from '../../support/compat/wire.ts'
 import { wire, Y_WEBRTC_SERVER } from './library.ts'
 
