@@ -142,6 +142,14 @@ export class LocalEdge {
     await this.up()
   }
 
+  /** Restarts the edge with edited code, as the deployment of another version does. */
+  async upgrade(edit: (bundle: string) => string): Promise<void> {
+    const path = join(this.#folder, 'worker.js')
+    await this.kill()
+    writeFileSync(path, edit(readFileSync(path, 'utf8')))
+    await this.up()
+  }
+
   /** Kills the process with SIGKILL, so that no connection is closed cleanly. */
   async kill(): Promise<void> {
     const child = this.#child

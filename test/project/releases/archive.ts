@@ -1,0 +1,41 @@
+// Reads and writes the archive of one release: everything that its edge and its clients stored, and the frames that they exchanged.
+
+import { globSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { basename, dirname, join } from 'node:path'
+import { brotliCompressSync, brotliDecompressSync } from 'node:zlib'
+import type { RecordedMessage } from './frames.ts'
+import type { Facts } from './scenario.ts'
+
+export interface Archive {
+  readonly facts: Facts
+  /** The content of each file in base64, by its relative path. */
+  readonly files: Readonly<Record<string, string>>
+  readonly wireVersion: number
+  readonly messages: readonly RecordedMessage[]
+}
+
+const SUFFIX = '.json.br'
+const pathOf = (version: string) => join(import.meta.dirname, version + SUFFIX)
+
+export const archivedVersions = () =>
+  globSync(`*${SUFFIX}`, { cwd: import.meta.dirname }).map((name) => basename(name, SUFFIX))
+
+export const readArchive = (version: string): Archive =>
+  JSON.parse(brotliDecompressSync(readFileSync(pathOf(version))).toString())
+
+export const writeArchive = (version: string, archive: Archive) =>
+  writeFileSync(pathOf(version), brotliCompressSync(JSON.stringify(archive)))
+
+export function packFiles(folder: string): Archive['files'] {
+  const paths = globSync('**', { cwd: folder }).filter((path) => statSync(join(folder, path)).isFile())
+  return Object.fromEntries(
+    paths.sort().map((path) => [path.replaceAll('\\', '/'), readFileSync(join(folder, path), 'base64')]),
+  )
+}
+
+export function unpackFiles(files: Archive['files'], folder: string): void {
+  for (const [path, content] of Object.entries(files)) {
+    mkdirSync(dirname(join(folder, path)), { recursive: true, mode: 0o700 })
+    writeFileSync(join(folder, path), content, { encoding: 'base64', mode: 0o600 })
+  }
+}
