@@ -1,0 +1,52 @@
+# Runs the long randomized tests with a new seed each night. A failing job prints the command and the seed that reproduce it.
+name: Nightly
+
+on:
+  schedule:
+    - cron: '17 2 * * *'
+  workflow_dispatch:
+    inputs:
+      seed:
+        description: The seed of an earlier run to repeat
+        type: string
+
+permissions:
+  contents: read
+
+jobs:
+  long:
+    name: ${{ matrix.run }}
+    runs-on: ubuntu-latest
+    # The fuzzer needs the glibc of Debian 13.
+    container:
+      image: node:24-trixie
+      options: --init --shm-size=2g
+    timeout-minutes: 180
+    strategy:
+      fail-fast: false
+      # Runs that need network namespaces, ProVerif or SeaweedFS are started by hand.
+      matrix:
+        run:
+          - core --clients --links --rooms --streams
+          - core --properties --fuzz --crowd --flood --outages
+          - faults --scenarios --evicting
+          - faults --served --server-crash --server-restart
+          - mail
+          - documents
+          - dht
+          - agreement --safety --verifiers --real-edge
+          - topics --mesh --droppers --edge-lost --churn --most-hostile
+          - fuzz
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: Run the tests
+        shell: bash
+        env:
+          RUN: ${{ matrix.run }}
+          SEED: ${{ inputs.seed || github.run_id }}
+        run: |
+          read -ra words <<< "$RUN"
+          npm run test:long -- "${words[@]}" --seed "$((SEED % 1000000000))"
