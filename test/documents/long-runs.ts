@@ -1,4 +1,4 @@
-// The long runs for shared documents. docs/guides/editors.md has their results.
+// The long runs for shared documents. docs/measurements.md has their results.
 
 import type { LongRuns } from '../support/long-run.ts'
 import { checkpointBytes } from './checkpoint-bytes.ts'

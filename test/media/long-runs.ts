@@ -1,4 +1,4 @@
-// Runs calls behind NATs, in Firefox, and in groups of increasing size. docs/guides/calls.md has the results.
+// Runs calls behind NATs, in Firefox, and in groups of increasing size. docs/measurements.md has the results.
 
 import { execFileSync } from 'node:child_process'
 import { availableParallelism, loadavg } from 'node:os'

@@ -1,4 +1,4 @@
-// Type-checks the code examples in the README and in docs/ against the client. readme.browser.test.ts also runs the README's examples.
+// Type-checks the code examples in the README and in docs/ against the client. readme.browser.test.ts also runs some of them.
 
 import { spawnSync } from 'node:child_process'
 import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -46,6 +46,22 @@ function codeOf(page: string): [name: string, code: string][] {
   })
 }
 
+/**
+ * Assembles the files of the tutorial, whose blocks begin with a comment such as `// main.ts` or `// main.ts, continued`. Each version of a
+ * file is checked on its own, and the last one is also written under the file's real name, so that the others can import it.
+ */
+function withFilesAssembled(blocks: readonly [string, string][]): [name: string, code: string][] {
+  const files = new Map<string, string>()
+  const versions = blocks.map(([name, code]): [string, string] => {
+    const [, file, continued] = /^\/\/ (\w+\.ts)(, continued)?\n/.exec(code) ?? []
+    if (file === undefined) return [name, code]
+    const whole = continued ? files.get(file) + code : code
+    files.set(file, whole)
+    return [name, whole]
+  })
+  return [...versions, ...files]
+}
+
 it('type-checks every code example in the documentation against the client', { tags: ['slow'] }, () => {
   mkdirSync(join(root, 'dist'), { recursive: true })
   const folder = mkdtempSync(join(root, 'dist', 'docs-'))
@@ -53,7 +69,7 @@ it('type-checks every code example in the documentation against the client', { t
     // package.build.test.ts checks a Worker like the one in docs/guides/own-worker.md.
     const blocks = pages.flatMap(codeOf).filter(([, code]) => !code.includes("from 'waypost/edge"))
     expect(blocks.length).toBeGreaterThan(25)
-    for (const [name, code] of [...blocks, ['known.ts', KNOWN]])
+    for (const [name, code] of [...withFilesAssembled(blocks), ['known.ts', KNOWN]])
       writeFileSync(join(folder, name as string), code as string)
     const compilerOptions = {
       target: 'ES2024',

@@ -1,4 +1,4 @@
-// Runs the examples of the README in real browsers. Only the address of the edge is changed.
+// Runs examples from the README and the guides in real browsers. Only the address of the edge is changed.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -34,15 +34,14 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-const readme = readFileSync(join(root, 'README.md'), 'utf8')
-
-/** Returns the code example under a heading, with its imports rewritten to read from the global `api`. */
-function example(heading: string): string {
-  const [, code] = new RegExp(`## ${heading}\n[\\s\\S]*?\`\`\`js\n([\\s\\S]*?)\`\`\``).exec(readme) ?? []
-  if (code === undefined) throw new Error(`the README has no example under '${heading}'`)
+/** Returns the first code example under a heading, with its imports rewritten to read from the global `api`. */
+function example(path: string, heading: string): string {
+  const text = readFileSync(join(root, path), 'utf8')
+  const [, code] = new RegExp(`## ${heading}\n[\\s\\S]*?\`\`\`js\n([\\s\\S]*?)\`\`\``).exec(text) ?? []
+  if (code === undefined) throw new Error(`${path} has no example under '${heading}'`)
   return code
     .replace(/^import (\{.*\}) from 'waypost(?:\/dht)?'$/gm, 'const $1 = api')
-    .replace('http://localhost:8787', edge.url)
+    .replace(/connect\('[^']*'/, `connect('${edge.url}'`)
 }
 
 async function openPage(): Promise<Page> {
@@ -62,27 +61,31 @@ async function run(page: Page, code: string): Promise<string[]> {
 const logs = (lines: string[], line: string) => expect.poll(() => lines, { timeout: 20_000 }).toContain(line)
 
 it("the README's chat example lets two pages exchange messages", async () => {
-  const first = await run(await openPage(), example('A chat'))
+  const first = await run(await openPage(), example('README.md', 'A chat'))
   await logs(first, 'the end')
-  const second = await run(await openPage(), example('A chat'))
+  const second = await run(await openPage(), example('README.md', 'A chat'))
   await logs(second, 'the end')
   await logs(first, 'Ada is here')
   await logs(first, 'Ada says Hello, everyone')
 })
 
-it("the README's file example sends a file to the other page", async () => {
+it("the files guide's example sends a file to the other page", async () => {
   const enter = `const room = await (await api.connect('${edge.url}')).join('files')\n`
-  const first = await run(await openPage(), enter + example('Files and streams'))
+  const code = enter + example('docs/guides/files.md', 'Send a file')
+  const first = await run(await openPage(), code)
   await logs(first, 'the end')
-  await logs(await run(await openPage(), enter + example('Files and streams')), 'the end')
+  await logs(await run(await openPage(), code), 'the end')
   await logs(first, 'photo.jpg 7')
 })
 
-it("the README's backup example restores an identity", async () => {
+it("the identities guide's example restores an identity", async () => {
   const page = await openPage()
   const output: string[] = []
   for (let i = 0; i < 2; i++) {
-    const lines = await run(page, `{${example('Keep the same identity across reloads')}}`)
+    const lines = await run(
+      page,
+      `{${example('docs/guides/identities.md', 'Back up and restore an identity')}}`,
+    )
     await logs(lines, 'the end')
     output.push(...lines.slice(0, -1))
   }
@@ -91,7 +94,7 @@ it("the README's backup example restores an identity", async () => {
   expect(output[1]).toBe(output[0])
 })
 
-it("the README's mail example reaches an offline peer, even from a page that was offline itself", async () => {
+it("the mail guide's example reaches an offline peer, even from a page that was offline itself", async () => {
   const [alice, bob] = [await openPage(), await openPage()]
   const id = await bob.evaluate(async (url) => {
     const waypost = await api.connect(url, { identity: 'bob' })
@@ -100,7 +103,7 @@ it("the README's mail example reaches an offline peer, even from a page that was
     await waypost.close()
     return waypost.id
   }, edge.url)
-  const code = example('Write to peers that are offline')
+  const code = example('docs/guides/mail.md', 'Send a message')
     .replace('to: bob', `to: '${id}'`)
     .replace(/^await mail\.send.*/m, "const { via } = $&\nconsole.log('sent by', via)")
   const saw = await run(alice, code)
@@ -123,7 +126,7 @@ it("the README's mail example reaches an offline peer, even from a page that was
   await logs(offline, 'sent by mailbox')
 })
 
-it("the README's DHT example finds published data", async () => {
-  const lines = await run(await openPage(), example('Publish data that everyone can find'))
+it("the DHT guide's example finds published data", async () => {
+  const lines = await run(await openPage(), example('docs/guides/dht.md', 'Publish content under a name'))
   await expect.poll(() => lines, { timeout: 20_000 }).toEqual(['hello, reader', 'the end'])
 })
