@@ -35,6 +35,7 @@ const PLAIN: CloudOptions = {
   plan: 'paid',
 }
 
+/** @hidden */
 export interface EdgeBuild {
   readonly config: Pick<EdgeConfig, 'compatibility_date' | 'compatibility_flags' | 'durable_objects' | 'vars'>
   /** The Worker with its object classes, bundled as CommonJS. */
@@ -43,6 +44,7 @@ export interface EdgeBuild {
   readonly platform: string
 }
 
+/** The options of `startEdge()` that configure the edge and observe its logs. */
 export interface EdgeOptions {
   /** Settings and secrets, in addition to the defaults. */
   readonly vars?: Vars
@@ -54,6 +56,7 @@ export interface EdgeOptions {
   readonly onTail?: (event: Readonly<Record<string, unknown>>) => void
 }
 
+/** The options of `startEdge()`. */
 export interface LaunchOptions extends EdgeOptions {
   /** The build to run. Defaults to the edge that ships with this package. */
   readonly build?: EdgeBuild

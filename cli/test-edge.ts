@@ -8,16 +8,36 @@ export type { CloudOptions, RequestRecord } from '../protocol/testing/controls.t
 export type { Meters, Usage } from '../protocol/testing/ledger.ts'
 export type { LaunchOptions as EdgeOptions }
 
+/** A running edge for tests, as returned by `startEdge()`. */
 export interface TestEdge extends Controls, AsyncDisposable {
   /**
    * The URL for `connect()`, in Node or in a browser. Each read returns a new URL for the same edge, so read it once per client.
    * `setOnline` uses these URLs to tell clients apart. In the production-like mode, each URL also has its own IP address.
    */
   readonly url: string
-  /** Returns a new URL whose requests come from this IP address. `cf` replaces fields of `request.cf`, such as `country` or `asn`. */
+  /**
+   * Returns a new URL whose requests come from this IP address. `cf` replaces fields of `request.cf`, such as `country` or `asn`.
+   *
+   * @example
+   * const visitor = await connect(edge.urlFrom('203.0.113.7', { country: 'NZ' }))
+   */
   urlFrom(address: string, cf?: Readonly<Record<string, unknown>>): string
-  /** Disconnects a client from the edge, or lets it reconnect. Direct connections between browsers stay open. */
+  /**
+   * Disconnects a client from the edge, or lets it reconnect. Direct connections between browsers stay open.
+   *
+   * @example
+   * edge.setOnline(waypost, false)
+   * const sending = chat.send('Written offline')
+   * edge.setOnline(waypost, true)
+   * await sending
+   */
   setOnline(waypost: { status(): { readonly edge: string } }, online: boolean): void
+  /**
+   * Stops the edge. An `await using` declaration does this for you.
+   *
+   * @example
+   * await edge.close()
+   */
   close(): Promise<void>
 }
 

@@ -89,6 +89,7 @@ export function useWaypost(
 
 const loadDocuments = () => import('./documents/index.ts').catch(loadFailed)
 
+/** The status and members of a document, which `useDocument` returns beside it. */
 export type DocumentDetails = Pick<SharedDocument, 'role' | 'synced' | 'saved'> & {
   readonly members: Member[]
 }
@@ -190,9 +191,10 @@ const TOPICS: Kind<Waypost, string, TopicOptions<unknown>, Topic, Pick<Topic, 's
 }
 
 /**
- * Subscribes to a topic while the component is mounted. Receive with `useListener`.
+ * Subscribes to a topic while the component is mounted. Use `useListener` to receive its messages.
  *
  * @example
+ * const [headline, setHeadline] = useState('')
  * const [news, { size }] = useTopic<string>(waypost, 'news')
  * useListener(news, 'message', setHeadline)
  */
@@ -204,8 +206,10 @@ export function useTopic<Message = unknown>(
   return useHandle(TOPICS, waypost, name, options) as ReturnType<typeof useTopic<Message>>
 }
 
+/** What `useAgreement` accepts: a room for that room's agreement, or the client for the network-wide one. */
 export type AgreementScope = Parameters<typeof openAgreement>[0] | Waypost
 
+/** The details of an agreement that `useAgreement` returns beside it. */
 export type AgreementDetails = Pick<Agreement, 'members' | 'canVote'>
 
 const AGREEMENTS: Kind<AgreementScope, true, AgreementOptions, Agreement, AgreementDetails> = {

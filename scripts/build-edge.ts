@@ -185,29 +185,7 @@ ${classes.map((name) => `export declare class ${name} { private constructor() }`
 export {}
 `
 
-const declarations = (classes: readonly string[]) => `// The edge as part of your own Worker.
+const declarations = (classes: readonly string[]) =>
+  `${readFileSync(join(root, 'scripts', 'edge-api.d.ts'), 'utf8').replaceAll(".ts'", ".js'")}
 export { ${classes.join(', ')} } from './objects.js'
-
-import type { Access, AccessRequest } from '../protocol/core/access/access.js'
-
-export type { Access }
-
-export interface AuthorizeRequest extends AccessRequest {
-  /** For its headers and cookies. Do not read its body. */
-  readonly request: Request
-}
-
-export interface EdgeOptions<Env = unknown> {
-  /** Where the edge is mounted. Default: '/edge'. */
-  readonly path?: string
-  /** Decides who may enter. The edge asks for each request, and twice a minute for each socket. */
-  authorize?(request: AuthorizeRequest, env: Env): Access | false | Promise<Access | false>
-  /** Your partyserver classes, by the names of their bindings. The edge serves them at /parties. */
-  readonly parties?: Readonly<Record<string, abstract new (...args: never[]) => object>>
-}
-
-/** Handles the requests of clients, and serves the dashboard. Mount it at \`path\`. */
-export declare function edge<Env = unknown>(options?: EdgeOptions<Env>): {
-  fetch(request: Request, env: Env, context: { waitUntil(promise: Promise<unknown>): void }): Promise<Response>
-}
 `

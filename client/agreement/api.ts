@@ -3,9 +3,10 @@
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { CallOptions, Handle, HandleEvents, On, PeerId } from '../core/index.ts'
 
-/** Members are given by peer id or, on a closed edge, by the id of a user who has connected before. */
+/** A list of members. Each is given by its peer id or, on a closed edge, by the id of a user who has connected before. */
 export type MemberList = readonly (PeerId | { readonly userId: string })[]
 
+/** The options of `openAgreement()`. */
 export interface AgreementOptions<Value = unknown> extends CallOptions {
   /**
    * The id of the agreement to expect, which usually comes from an invitation. If it is set, any other agreement is refused and
@@ -26,8 +27,8 @@ export interface AgreementOptions<Value = unknown> extends CallOptions {
 }
 
 /**
- * While too few members are reachable for a quorum, the agreement is halted, and `error` has the code `too-few-peers`. Existing decisions
- * stay readable.
+ * A group that makes final decisions by voting, as returned by `openAgreement()`. While too few members are reachable for a quorum, the
+ * agreement is halted, and `error` has the code `too-few-peers`. Existing decisions stay readable.
  */
 export interface Agreement<Value = unknown> extends Handle {
   /** The hash of the founding record. Pass it to `verifyDecision` to check a proof. */
@@ -55,13 +56,24 @@ export interface Agreement<Value = unknown> extends Handle {
    * const decision = await agreement.propose('winner', 'ada')
    */
   propose(key: string, value: Value, options?: CallOptions): Promise<Decision<Value>>
-  /** Proposes a complete new list of up to 500 members. The current members vote on it. */
+  /**
+   * Proposes a complete new list of up to 500 members. The current members vote on it.
+   *
+   * @example
+   * await agreement.updateMembers([...agreement.members, peer.id])
+   */
   updateMembers(members: MemberList, options?: CallOptions): Promise<Decision<readonly PeerId[]>>
-  /** Returns the newest decision for a key. */
+  /**
+   * Returns the newest decision for a key, or undefined if there is none yet.
+   *
+   * @example
+   * const winner = agreement.get('winner')?.value
+   */
   get(key: string): Decision<Value> | undefined
   readonly on: On<AgreementEvents<Value>>
 }
 
+/** The events of an agreement. */
 export interface AgreementEvents<Value = unknown> extends HandleEvents {
   /** Emitted for every decision, including changes to `members`, and the key `device/<member>` when a vote has moved. */
   decision(decision: Decision<Value | readonly PeerId[]>): void
@@ -72,6 +84,7 @@ export interface AgreementEvents<Value = unknown> extends HandleEvents {
   problem(error: WaypostError, evidence: readonly Uint8Array[]): void
 }
 
+/** A value that a member has proposed for a key. */
 export interface Proposal<Value = unknown> {
   readonly id: string
   readonly key: string
@@ -81,16 +94,19 @@ export interface Proposal<Value = unknown> {
   readonly time: Date
 }
 
+/** A proposal that is waiting for your vote, as passed to `approve`. */
 export interface OpenProposal<Value = unknown> extends Proposal<Value> {
   /** Aborted when our vote on this proposal is no longer needed. */
   readonly signal: AbortSignal
 }
 
+/** A decision whose proof is valid, as returned by `verifyDecision()`. */
 export interface VerifiedDecision<Value = unknown> extends Proposal<Value> {
   /** Decisions are numbered consecutively, starting at 1. Each rejection uses up a number too. */
   readonly number: number
 }
 
+/** A proposal that the members have made final. */
 export interface Decision<Value = unknown> extends VerifiedDecision<Value> {
   /** A proof that anyone can check offline with `verifyDecision(proof, agreement.id)`. */
   readonly proof: Uint8Array<ArrayBuffer>

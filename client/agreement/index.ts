@@ -46,7 +46,7 @@ type AnyRoom = Pick<Room, 'name' | keyof Handle>
  * network-wide agreement.
  *
  * @example
- * const agreement = await openAgreement(room, { members: [waypost.id, friend.id] })
+ * const agreement = await openAgreement(room, { members: [waypost.id, peer.id] })
  * agreement.on('decision', ({ key, value }) => console.log(key, value))
  */
 export async function openAgreement<Value = unknown>(

@@ -4,11 +4,15 @@ import type { CallOptions, Contact, Handle, HandleEvents, On, Transfer } from '.
 
 /** The part of a `Worker` from `node:worker_threads` that compute uses. */
 export interface NodeWorker {
+  /** Listens to the worker's messages, errors and exit. */
   on(event: 'message' | 'error' | 'exit', listener: (value: unknown) => void): unknown
+  /** Sends a message to the worker. */
   postMessage(message: unknown): void
+  /** Stops the worker. */
   terminate(): unknown
 }
 
+/** The options of `openCompute()`. */
 export interface ComputeOptions extends CallOptions {
   /**
    * Starts a Web Worker, or a worker thread in Node, whose script calls `serve`. Without it, this peer runs no tasks itself, but can still
@@ -24,6 +28,7 @@ export interface ComputeOptions extends CallOptions {
   readonly clusters?: boolean
 }
 
+/** Runs tasks and averages vectors together with the other peers in a room. `openCompute()` returns it. */
 export interface Compute extends Handle {
   /** The other peers in the room that have opened compute. */
   readonly peers: readonly ComputePeer[]
@@ -58,15 +63,24 @@ export interface Compute extends Handle {
     options?: MapOptions<Result>,
   ): Promise<Result[]>
   /**
-   * Saves a checkpoint of up to four million values. Resolves to its CID once three other peers have a copy. If there are fewer than
-   * three other peers, it waits for all of them.
+   * Saves a checkpoint of up to four million values. Resolves to its CID once three other peers have a copy. If there are fewer than three
+   * other peers, it waits for all of them.
+   *
+   * @example
+   * const cid = await compute.save(weights)
    */
   save(vector: Float32Array | readonly number[], options?: CallOptions): Promise<string>
-  /** Loads a checkpoint. Rejects with `not-found` if all peers that hold it are offline. */
+  /**
+   * Loads a checkpoint that `save` has stored. Rejects with `not-found` if all peers that hold it are offline.
+   *
+   * @example
+   * weights = await compute.load(cid)
+   */
   load(cid: string, options?: Transfer): Promise<Float32Array<ArrayBuffer>>
   readonly on: On<ComputeEvents>
 }
 
+/** Another peer in the room that has opened compute. */
 export interface ComputePeer extends Contact {
   /** The same connection id as in `room.peers`. */
   readonly connectionId: string
@@ -74,6 +88,7 @@ export interface ComputePeer extends Contact {
   readonly workers: number
 }
 
+/** The options of `compute.average()`. */
 export interface AverageOptions extends CallOptions {
   /**
    * Distinguishes vectors, such as the weights of two models. Calls with different names can run
@@ -87,6 +102,7 @@ export interface AverageOptions extends CallOptions {
   readonly compress?: 'int8' | 'top' | false
 }
 
+/** The options of `compute.map()`. */
 export interface MapOptions<Result = unknown> extends Transfer {
   /**
    * How many peers must return the same result before it is accepted. A result from our own worker needs no confirmation. Use 1 to
@@ -105,6 +121,7 @@ export interface MapOptions<Result = unknown> extends Transfer {
   readonly onResult?: (result: Result, info: ResultInfo) => void
 }
 
+/** The second argument of `onResult`, which says where a result came from. */
 export interface ResultInfo {
   /** The index of the input. */
   readonly index: number
@@ -115,6 +132,7 @@ export interface ResultInfo {
   readonly from: ComputePeer | undefined
 }
 
+/** The events of a `Compute` handle. */
 export interface ComputeEvents extends HandleEvents {
   /** Emitted just before a call of `average` resolves. */
   round(round: Round): void
@@ -127,6 +145,7 @@ export interface ComputeEvents extends HandleEvents {
   mismatch(info: { readonly from: ComputePeer; readonly task: string; readonly index: number }): void
 }
 
+/** Statistics about one call of `compute.average()`. */
 export interface Round {
   readonly name: string
   /** The round number, which is the same on all peers of the group. */

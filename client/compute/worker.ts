@@ -5,6 +5,7 @@ import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 
 /** `run` is declared as a method, because TypeScript then allows implementations with a narrower input type. */
 interface Task {
+  /** Computes the result for one input. */
   run(input: unknown): unknown
 }
 
@@ -26,7 +27,7 @@ function parentPort(): Port | undefined {
  * Offers these tasks to the peers in the room. Call it once, in the worker's script. The same script works in browsers and in Node.
  *
  * @example
- * serve({ square: (x) => x * x })
+ * serve({ square: (x: number) => x * x })
  */
 export function serve(tasks: Tasks): void {
   const port = parentPort()

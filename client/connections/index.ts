@@ -94,14 +94,16 @@ export async function joinOverlay(
 
 /**
  * Lets a feature keep links open to peers of its own choice. The connection pool opens the links, monitors them and limits their number.
+ * @hidden
  */
 export async function openHolder(waypost: Waypost, listener: HolderListener): Promise<Holder> {
   return (await loaderOf(waypost).load()).pool.holder(listener)
 }
 
 /**
- * Makes bulk streams also yield to the application's reliable messages, until the signal is aborted. Features that stream continuously call
- * this.
+ * Makes bulk streams also yield to the application's reliable messages, until the signal is aborted. Features that stream continuously
+ * call this.
+ * @hidden
  */
 export function yieldToChat(waypost: Waypost, signal: AbortSignal): void {
   const loader = loaderOf(waypost)
@@ -109,7 +111,10 @@ export function yieldToChat(waypost: Waypost, signal: AbortSignal): void {
   signal.addEventListener('abort', () => loader.chatRequests--, { once: true })
 }
 
-/** Installs the feature. Every client does this automatically. */
+/**
+ * Installs the feature. Every client does this automatically.
+ * @hidden
+ */
 export function openConnections(waypost: Waypost): void {
   loaderOf(waypost)
 }

@@ -10,7 +10,7 @@ const ANSWER_TIMEOUT_MS = 3_000
 /** We read no more than this of a response, so that an edge gains nothing by padding it, and cannot fill our memory. */
 const READ_BYTES_MAX = 200_000
 
-/** `score` is between 0 and 100. `load` and `reliability` are fractions. */
+/** The measurements of one edge. `score` is between 0 and 100, and `load` and `reliability` are fractions from 0 to 1. */
 export interface RankedEdge {
   readonly url: string
   readonly score: number

@@ -6,6 +6,7 @@ import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import type { Share } from '../../protocol/core/base/traffic.ts'
 import type { Endpoint } from '../core/index.ts'
 
+/** A direct link that stays open until you release it, as returned by `hold()`. */
 export interface HeldLink extends Disposable {
   readonly peer: Endpoint
   /** The state is also `connecting` while the link waits to retry. */
@@ -20,6 +21,7 @@ export interface HeldLink extends Disposable {
   release(): void
 }
 
+/** @hidden */
 export interface HolderListener {
   /** Called when a link changes state. Once a link has failed, the pool no longer holds it for this feature. */
   changed(peer: Endpoint, state: LinkState): void
@@ -27,7 +29,10 @@ export interface HolderListener {
   leastUseful(peers: readonly Endpoint[]): Endpoint | undefined
 }
 
-/** The links that one feature holds in the pool. */
+/**
+ * The links that one feature holds in the pool.
+ * @hidden
+ */
 export interface Holder {
   /**
    * Opens a link as soon as the pool has room. If the peer is in a room whose members connect only on request (a `SelectiveRoom`), pass a
@@ -44,7 +49,9 @@ export interface Holder {
   close(): void
 }
 
+/** Receives the events of an overlay. */
 export interface OverlayListener {
+  /** Called when a peer becomes a neighbour, or stops being one. */
   neighbour(peer: Endpoint, isNeighbour: boolean): void
   /** Called for each message from a neighbour. Messages from other peers are dropped. */
   message(from: Endpoint, bytes: Uint8Array): void
@@ -54,6 +61,7 @@ export interface OverlayListener {
   recovered?(peer: Endpoint): void
 }
 
+/** The options of `overlay.send()`. */
 export interface OverlaySendOptions {
   readonly priority?: Priority
   /** Default: `live`. */
@@ -63,6 +71,7 @@ export interface OverlaySendOptions {
   readonly reliable?: boolean
 }
 
+/** A mesh of direct links among many peers, as returned by `joinOverlay()`. */
 export interface Overlay {
   /**
    * Sets the home group, and optionally a second group to join temporarily for links to random peers. Both names must begin with
@@ -84,6 +93,7 @@ export interface Overlay {
   report(peer: Endpoint, conduct: Conduct): void
   /** Minimum size of a message that is worth compressing. The threshold is lower if one of this client's links is slow. */
   readonly compressFromBytes: number
+  /** Leaves the overlay and releases its links. */
   leave(): void
 }
 

@@ -14,6 +14,7 @@ export type PeerId = string
 /** How a message travelled: directly to the peer, through the edge, or into the peer's mailbox. */
 export type Via = 'direct' | 'relay' | 'mailbox'
 
+/** An object with arbitrary fields. It is the type of a presence unless you pass your own type to `join()`. */
 export type Fields = Record<string, unknown>
 
 /** Options that every long-running call accepts. */
@@ -24,7 +25,14 @@ export interface CallOptions {
   readonly signal?: AbortSignal
 }
 
+/** Something that you can close, either with `close()` or with an `await using` declaration. */
 export interface Closable extends AsyncDisposable {
+  /**
+   * Closes it and releases what it holds. Calling this again is harmless.
+   *
+   * @example
+   * await room.close()
+   */
   close(): Promise<void>
 }
 
@@ -37,8 +45,9 @@ export type On<Events> = <Name extends keyof Events>(event: Name, listener: Even
  */
 export type HandleState = 'connecting' | 'connected' | 'reconnecting' | 'closed'
 
+/** The event that every handle emits. */
 export interface HandleEvents {
-  /** `state` or `error` changed. `closed` is the last event of every handle, whoever closed it. */
+  /** Emitted when `state` or `error` changes. `closed` is the last event of every handle, whoever closed it. */
   state(state: HandleState, error?: WaypostError): void
 }
 
@@ -65,6 +74,7 @@ export interface Handle extends Closable {
 
 // ---- the client --------------------------------------------------------------------------------------------------
 
+/** The options of `connect()`. */
 export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
   /** The default `timeoutMs` of this client's `join` calls. Default: 30 seconds. */
   readonly joinTimeoutMs?: number
@@ -115,6 +125,7 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
   readonly debug?: boolean | ((line: string) => void)
 }
 
+/** A client, as returned by `connect()`. An application usually has one, and opens its rooms, channels and documents through it. */
 export interface Waypost extends Closable {
   /** This client's id, which other peers use to address it. */
   readonly id: PeerId
@@ -151,7 +162,7 @@ export interface Waypost extends Closable {
     options?: ChannelOptions<Message>,
   ): Channel<Message, Reply>
   /**
-   * Blocks a peer: it disappears from all our rooms, and its messages are dropped. A persistent identity remembers its blocked peers.
+   * Blocks a peer. It disappears from all of your rooms, and its messages are dropped. A persistent identity remembers its blocked peers.
    *
    * @example
    * await waypost.block(peer.id)
@@ -170,25 +181,41 @@ export interface Waypost extends Closable {
    * })
    */
   signOut(options?: SignOutOptions): Promise<void>
+  /**
+   * Returns a snapshot of the client's connection to the edge and of its links to other peers. The `status` event reports changes.
+   *
+   * @example
+   * if (!waypost.status().online) console.log('Reconnecting …')
+   */
   status(): Status
+  /**
+   * Adds a listener, and returns a function that removes it.
+   *
+   * @example
+   * const stop = waypost.on('status', ({ online }) => console.log(online ? 'online' : 'offline'))
+   */
   readonly on: On<ClientEvents>
 }
 
+/** The options of `waypost.signOut()`. */
 export interface SignOutOptions {
   /** Signs out at once, even if edits or mail are lost. */
   readonly discardUnsent?: boolean
-  /** How long to wait for unsent edits and mail. Default: 7,000. */
+  /** How long to wait for unsent edits and mail, in milliseconds. Default: 7 seconds. */
   readonly timeoutMs?: number
 }
 
+/** The events of `waypost.on()`. */
 export interface ClientEvents {
+  /** Emitted when the client's status changes, for example when it goes offline. */
   status(status: Status): void
   /** The client has closed. `error` says why, such as `device-removed`. It is undefined after your own call of `close()`. */
   close(error: WaypostError | undefined): void
-  /** A user whom this device has looked up before now has another identity, and so another safety number. */
+  /** A user whom this device has looked up before now has a different identity, and therefore a different safety number. */
   keychange(change: { readonly userId: string; readonly id: PeerId; readonly previousId: PeerId }): void
 }
 
+/** A snapshot of the client's connectivity, as returned by `waypost.status()`. */
 export interface Status {
   /** True while the client is connected to the edge. Direct links keep working when it is not. */
   readonly online: boolean
@@ -208,6 +235,7 @@ export interface Status {
   readonly nat: 'open' | 'cone' | 'symmetric' | 'udp-blocked' | 'unknown' | undefined
   /** Number of your reliable messages that have not reached a peer or a mailbox yet, including mail that is waiting in the outbox. */
   readonly unsent: number
+  /** The client's links to other peers, each with its current path and round-trip time. */
   readonly links: readonly {
     readonly peer: PeerId
     readonly connectionId: string
@@ -228,6 +256,7 @@ export interface Status {
  */
 export type IdentitySecret = () => string | Uint8Array | Response | Promise<string | Uint8Array | Response>
 
+/** An identity that is stored on this device, as listed by `identities.list()`. */
 export interface PersistentIdentity {
   readonly name: string
   /** Undefined if the stored identity is damaged. */
@@ -238,7 +267,12 @@ export interface PersistentIdentity {
 
 /** Manages persistent identities, which outlive a page. */
 export interface Identities {
-  /** Lists the identities on this device. */
+  /**
+   * Lists the identities on this device.
+   *
+   * @example
+   * for (const { name, id } of await identities.list()) console.log(name, id)
+   */
   list(): Promise<readonly PersistentIdentity[]>
   /**
    * Returns an encrypted backup, as text, that restores the identity on this or another device. If the identity is locked, pass its
@@ -249,21 +283,34 @@ export interface Identities {
    * await identities.import('ada', backup, 'correct horse battery staple') // On another device
    */
   export(name: string, passphrase: string, options?: { readonly unlock?: string }): Promise<string>
-  /** Restores an identity from a backup. If `lock` is set, opening the identity on this device requires that passphrase. */
+  /**
+   * Restores an identity from a backup, and resolves to its id. If `lock` is set, opening the identity on this device requires that
+   * passphrase.
+   *
+   * @example
+   * await identities.import('ada', backup, 'correct horse battery staple')
+   * const waypost = await connect('/edge', { identity: 'ada' })
+   */
   import(
     name: string,
     backup: string,
     passphrase: string,
     options?: { readonly lock?: string },
   ): Promise<PeerId>
-  /** Deletes the identity and all data stored with it, and closes its clients. Without a backup, this cannot be undone. */
+  /**
+   * Deletes the identity and all data stored with it, and closes its clients. Without a backup, this cannot be undone.
+   *
+   * @example
+   * await identities.forget('ada')
+   */
   forget(name: string): Promise<void>
 }
 
 // ---- rooms -------------------------------------------------------------------------------------------------------
 
+/** The options of `waypost.join()`. */
 export interface JoinOptions<Presence> extends CallOptions {
-  /** Our initial presence. */
+  /** Your initial presence, which the other peers see as `peer.presence`. */
   readonly presence?: Partial<Presence>
   /**
    * The first peer in an empty room sets the password. If a later peer has a different one, or none, `join` rejects with `wrong-password`.
@@ -272,14 +319,15 @@ export interface JoinOptions<Presence> extends CallOptions {
   readonly password?: string | undefined
 }
 
+/** A room that you have joined with `waypost.join()`. It lists the other peers with their presence, and has channels for talking to them. */
 export interface Room<Presence extends object = Fields> extends Handle {
   readonly name: string
   /** All other peers in the room. Each change produces a new array. */
   readonly peers: readonly Peer<Presence>[]
-  /** Our presence, which all other peers see. Each field is optional, because a peer may not have set it yet. */
+  /** Your own presence, which all other peers see. Each field is optional, because it may not have been set yet. */
   readonly presence: Partial<Presence>
   /**
-   * Merges the changes into our presence. Updates are throttled, so you can call this as often as you like.
+   * Merges the changes into your presence. Updates are throttled, so you can call this as often as you like.
    *
    * @example
    * addEventListener('pointermove', ({ x, y }) => room.updatePresence({ cursor: { x, y } }), { signal: room.signal })
@@ -305,27 +353,50 @@ export interface Room<Presence extends object = Fields> extends Handle {
    * const stopSharing = room.addMedia(await navigator.mediaDevices.getUserMedia({ audio: true, video: true }))
    */
   addMedia(stream: MediaStream, options?: { readonly to?: To }): () => void
+  /**
+   * Adds a listener, and returns a function that removes it.
+   *
+   * @example
+   * room.on('join', (peer) => console.log(`${peer.presence.name} joined`))
+   * room.on('leave', (peer) => console.log(`${peer.presence.name} left`))
+   */
   readonly on: On<RoomEvents<Presence>>
 }
 
+/** The events of `room.on()`. */
 export interface RoomEvents<Presence extends object> extends HandleEvents {
-  /** A peer joined after us. This event does not fire again when a peer merely reconnects. */
+  /**
+   * A peer joined after you. Peers that were there before are in `room.peers`. The event does not fire again when a peer merely
+   * reconnects.
+   */
   join(peer: Peer<Presence>): void
   /** A peer left the room, lost its access, or did not come back within the grace period of 30 seconds. */
   leave(peer: Peer<Presence>): void
   /** A peer's `presence`, `state`, `via` or user changed. */
   update(peer: Peer<Presence>): void
-  /** Our own presence changed, through this handle or another one. */
+  /** Your own presence changed, through this handle or another one. */
   presence(presence: Partial<Presence>): void
   /**
-   * Some of the peer's room-wide messages may have been lost, because we were disconnected for too long or fell too far behind. `peer` is
-   * undefined if an unknown sender may have joined and left while we were disconnected, for example after the edge has restarted.
+   * Some of the peer's room-wide messages may have been lost, because this client was disconnected for too long or fell too far behind.
+   * `peer` is undefined if an unknown sender may have joined and left in the meantime, for example after the edge has restarted.
    *
    * @example
-   * room.on('missed', async (peer = room.peers[0]) => peer && showHistory(await history.request('all', { to: peer })))
+   * room.on('missed', async (peer = room.peers[0]) => {
+   *   if (peer) show(await room.channel('history').request('all', { to: peer }))
+   * })
    */
   missed(peer: Peer<Presence> | undefined): void
-  /** A peer shares a media stream. `ended` resolves when the peer stops sharing it or leaves. */
+  /**
+   * A peer shares a media stream. `ended` resolves when the peer stops sharing it or leaves.
+   *
+   * @example
+   * room.on('media', async (stream, { ended }) => {
+   *   const video = Object.assign(document.createElement('video'), { srcObject: stream, autoplay: true })
+   *   document.body.append(video)
+   *   await ended
+   *   video.remove()
+   * })
+   */
   media(stream: MediaStream, info: { readonly from: Peer<Presence>; readonly ended: Promise<void> }): void
 }
 
@@ -374,6 +445,7 @@ export interface Peer<Presence extends object = Fields> extends Contact {
  */
 export type To = Contact | PeerId | { readonly userId: string }
 
+/** The options of `send()` and `request()`. */
 export interface SendOptions extends CallOptions {
   /** Decides which of the waiting messages is sent first. Default: 'normal'. */
   readonly priority?: Priority
@@ -381,9 +453,10 @@ export interface SendOptions extends CallOptions {
   readonly reliable?: boolean
 }
 
+/** The options of `send()` on a channel from `waypost.channel()`, which can also reach peers that are offline. */
 export interface MailOptions extends SendOptions {
   /**
-   * How long the message may wait for an offline peer, first in our outbox and then in the peer's mailbox. It is independent of
+   * How long the message may wait for an offline peer, first in your outbox and then in the peer's mailbox. It is independent of
    * `timeoutMs`, which limits only how long `send()` waits. Default: 7 days. Maximum: 30 days.
    *
    * @example
@@ -391,7 +464,7 @@ export interface MailOptions extends SendOptions {
    */
   readonly ttlMs?: number
   /**
-   * Also delivers the message to our own other tabs and devices, so that they can show both sides of a conversation. They get a `message`
+   * Also delivers the message to your other tabs and devices, so that they can show both sides of a conversation. They get a `message`
    * event in which `to` names the recipient. The copy is sent at once, whether or not the message reaches the recipient. Default: false.
    *
    * @example
@@ -401,6 +474,7 @@ export interface MailOptions extends SendOptions {
   readonly copyToSelf?: boolean
 }
 
+/** What `send()` resolves to: the id of the message, and the path that it took. */
 export interface Receipt {
   readonly id: string
   readonly via: Via
@@ -408,7 +482,7 @@ export interface Receipt {
 
 /**
  * A Standard Schema, as made by Zod, Valibot, ArkType and others. A message that does not match the schema is rejected. If that message was
- * addressed only to us, the sender's call fails.
+ * addressed only to you, the sender's call fails.
  */
 export interface Schema<T> {
   readonly '~standard': {
@@ -417,7 +491,9 @@ export interface Schema<T> {
   }
 }
 
+/** The options of `room.channel()` and `waypost.channel()`. */
 export interface ChannelOptions<Message> {
+  /** Validates incoming messages, and gives the channel its message type. */
   readonly schema?: Schema<Message>
   /**
    * Compresses the messages and requests that this client sends on the channel from now on, through any handle. Receivers need no option.
@@ -440,6 +516,7 @@ export interface Transfer extends CallOptions {
   readonly onProgress?: (fraction: number) => void
 }
 
+/** The options of `sendFile()`. */
 export interface FileOptions extends Transfer {
   /** Anything that a message can hold, up to about 3 kB. The receiver sees it in the offer. */
   readonly metadata?: unknown
@@ -447,6 +524,7 @@ export interface FileOptions extends Transfer {
   readonly offerTimeoutMs?: number
 }
 
+/** The options of `sendFile()` when it offers a file to everyone in a room. */
 export interface RoomFileOptions extends FileOptions {
   /** Called as soon as the outcome for one peer is known, while the others may still be deciding or receiving. */
   readonly onResult?: (result: FileResult) => void
@@ -460,8 +538,12 @@ export interface FileResult {
   readonly error: WaypostError | undefined
 }
 
+/** The options of `channel.open()`. */
 export interface StreamOptions extends CallOptions {
-  /** Which share of a limited upload our writes use. Only `bulk` streams yield to calls and games. Default: 'bulk'. */
+  /**
+   * The class of traffic that the stream counts as when the upload is limited. Only `bulk` streams yield to calls and games. Default:
+   * 'bulk'.
+   */
   readonly share?: Share
 }
 
@@ -498,11 +580,30 @@ export interface IncomingFile {
    * files.on('file', async (offer) => show(await offer.accept()))
    */
   accept(options?: Transfer): Promise<File>
-  /** Accepts the file as a stream, which begins at byte `offset`. Use this for files that do not fit into memory. */
+  /**
+   * Accepts the file as a stream, which begins at byte `offset`. Use this for files that do not fit into memory.
+   *
+   * @example
+   * files.on('file', (offer) => offer.stream().pipeTo(destination))
+   */
   stream(options?: Transfer & { readonly offset?: number }): ByteStream['readable']
+  /**
+   * Declines the offer. The sender's `sendFile()` reports the error `declined`.
+   *
+   * @example
+   * files.on('file', async (offer) => {
+   *   if (offer.size > 100_000_000) offer.decline()
+   *   else show(await offer.accept())
+   * })
+   */
   decline(): void
 }
 
+/**
+ * A named channel for messages, requests, streams and files. One from `waypost.channel()` reaches any peer by its id.
+ *
+ * A message can be a string, a number, a boolean, bytes, a `Date`, a `Map`, a `Set` or a `bigint`, or plain objects and arrays of these.
+ */
 export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
   /**
    * Resolves when the peer, or its mailbox, has the message. The promise has the message's `id` at once, even offline, so you can show the
@@ -520,7 +621,8 @@ export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
    * Sends a message, and resolves with the value that the peer's listener returns.
    *
    * @example
-   * sum.on('message', ([a, b]) => a + b) // On the peer
+   * const sum = room.channel<[number, number], number>('sum')
+   * sum.on('message', ([a, b]) => a + b) // On the peer that answers
    * const three = await sum.request([1, 2], { to: peer })
    */
   request(message: Message, options: SendOptions & { readonly to: To }): Promise<Reply>
@@ -541,9 +643,16 @@ export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
    * await channel.sendFile(file, { to: peer, offerTimeoutMs: 120_000 }) // A person has two minutes to accept.
    */
   sendFile(file: Blob, options: FileOptions & { readonly to: To }): Promise<void>
+  /**
+   * Adds a listener, and returns a function that removes it. Messages wait for the channel's first listener.
+   *
+   * @example
+   * chat.on('message', (text, { from }) => console.log(from.id, text))
+   */
   readonly on: On<ChannelEvents<Message, Reply, From>>
 }
 
+/** A channel from `room.channel()`. It works like a `Channel`, and can also send messages and files to everyone in the room. */
 export interface RoomChannel<Message = unknown, Reply = unknown, From = Contact>
   extends Omit<Channel<Message, Reply, From>, 'send' | 'sendFile'> {
   /**
@@ -555,7 +664,12 @@ export interface RoomChannel<Message = unknown, Reply = unknown, From = Contact>
    * await chat.send('Hello, everyone')
    */
   send(message: Message, options?: SendOptions & { readonly to?: To }): Promise<Receipt>
-  /** Offers a file to one peer, and resolves when the peer has all of it. */
+  /**
+   * Offers a file to one peer, and resolves when the peer has all of it.
+   *
+   * @example
+   * await files.sendFile(file, { to: peer, onProgress: (fraction) => console.log(fraction) })
+   */
   sendFile(file: Blob, options: FileOptions & { readonly to: To }): Promise<void>
   /**
    * Offers a file to everyone in the room, and resolves with one result for each peer. A peer that fails does not make the call reject.
@@ -567,6 +681,7 @@ export interface RoomChannel<Message = unknown, Reply = unknown, From = Contact>
   sendFile(file: Blob, options?: RoomFileOptions): Promise<FileResult[]>
 }
 
+/** The second argument of a `message` listener, which describes the sender and the delivery. */
 export interface MessageInfo<From> {
   readonly from: From
   /** Unique among all messages from this sender. */
@@ -574,10 +689,11 @@ export interface MessageInfo<From> {
   readonly via: Via
   /** When `send()` was called, according to the sender's clock, which may be wrong. */
   readonly sentAt: Date
-  /** Set only on a copy of our own message from another tab or device (see `copyToSelf`). It names that message's recipient. */
+  /** Set only on a copy of your own message from another tab or device (see `copyToSelf`). It names that message's recipient. */
   readonly to?: Contact | undefined
 }
 
+/** The events of `channel.on()`. */
 export interface ChannelEvents<Message, Reply, From> {
   /**
    * A message or request arrived. The listener's result is the reply to a request. While a promise that the listener returned is pending,
@@ -596,6 +712,7 @@ export interface ChannelEvents<Message, Reply, From> {
   receipt(receipt: MailReceipt): void
 }
 
+/** Reports how far a message that was sent on `waypost.channel()` has got. */
 export interface MailReceipt {
   /** The `id` that `send()` returned. */
   readonly id: string

@@ -3,7 +3,10 @@
 import type { NetworkNode, TopologyChange } from '../../protocol/dag/network-state.ts'
 import type { CallOptions, Handle, HandleEvents, On, PeerId } from '../core/index.ts'
 
-/** All members must pass the same `validate` and `apply`. Both must be synchronous, and must depend on nothing but their arguments. */
+/**
+ * The options of `openDag()`. All members must pass the same `validate` and `apply`. Both must be synchronous, and must depend on nothing
+ * but their arguments.
+ */
 export interface DagOptions<Value = unknown, Entry = unknown> extends CallOptions {
   /** Checks a vertex on its own. Unless this returns true, the vertex is dropped and never becomes final. By default, all are valid. */
   validate?(vertex: Vertex<Value>): boolean
@@ -17,8 +20,9 @@ export interface DagOptions<Value = unknown, Entry = unknown> extends CallOption
   readonly batchMs?: number
 }
 
+/** A directed acyclic graph of signed changes, called vertices, which an agreement puts into one final order. `openDag()` returns it. */
 export interface Dag<Value = unknown, Entry = unknown> extends Handle {
-  /** What `apply` has made of all final vertices. Each checkpoint produces a new map. */
+  /** The state that results from running `apply` on all final vertices. Each checkpoint produces a new map. */
   readonly data: ReadonlyMap<string, Entry>
   /** The number of the newest checkpoint. Each decision makes one. */
   readonly checkpoint: number
@@ -33,11 +37,17 @@ export interface Dag<Value = unknown, Entry = unknown> extends Handle {
    * const { proof } = await dag.append({ seat: '12A' })
    */
   append(value: Value, options?: CallOptions): Promise<FinalVertex<Value>>
-  /** Returns the final vertices that have not been pruned yet, in their final order. */
+  /**
+   * Returns the final vertices that have not been pruned yet, in their final order.
+   *
+   * @example
+   * for (const { author, value } of dag.history()) console.log(author, value)
+   */
   history(): FinalVertex<Value>[]
   readonly on: On<DagEvents<Value>>
 }
 
+/** The events of a DAG. */
 export interface DagEvents<Value = unknown> extends HandleEvents {
   /** A valid vertex and all its ancestors have arrived. It is not final yet, and members see pending vertices in different orders. */
   vertex(vertex: Vertex<Value>): void
@@ -51,6 +61,7 @@ export interface DagEvents<Value = unknown> extends HandleEvents {
   }): void
 }
 
+/** One signed change in a DAG. */
 export interface Vertex<Value = unknown> {
   readonly id: string
   readonly author: PeerId
@@ -60,6 +71,7 @@ export interface Vertex<Value = unknown> {
   readonly time: Date
 }
 
+/** A vertex with its position in the final order, as returned by `verifyVertex()`. */
 export interface VerifiedVertex<Value = unknown> extends Vertex<Value> {
   /** The checkpoint that made the vertex final. Together with `index`, it is the vertex's position in the final order. */
   readonly checkpoint: number
@@ -68,11 +80,13 @@ export interface VerifiedVertex<Value = unknown> extends Vertex<Value> {
   readonly isAccepted: boolean
 }
 
+/** A vertex that has become final, with the proof of that. */
 export interface FinalVertex<Value = unknown> extends VerifiedVertex<Value> {
   /** A proof that anyone can check offline with `verifyVertex`. */
   readonly proof: Uint8Array<ArrayBuffer>
 }
 
+/** The options of `openNetworkState()`. */
 export interface NetworkStateOptions extends CallOptions {
   /** What this node offers, such as `['relay', 'gpu']`. Up to about 900 bytes. */
   readonly capabilities?: readonly string[]

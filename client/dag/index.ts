@@ -41,7 +41,7 @@ const REPORT_INTERVAL_MS = 1_000
  * Opens one of an agreement's DAGs, and resolves once it has caught up with the newest decision. Only members can read it and append to it.
  *
  * @example
- * const seats = await openDag(agreement, 'seats', {
+ * const seats = await openDag<string, string>(agreement, 'seats', {
  *   apply: ({ author, value }, data) => !data.has(value) && Boolean(data.set(value, author)),
  * })
  * await seats.append('12A') // Rejects with `declined` if another member's vertex for this seat comes first.

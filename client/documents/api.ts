@@ -6,8 +6,8 @@ import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { CallOptions, Handle, HandleEvents, On } from '../core/index.ts'
 
 /**
- * `timeoutMs` (default: 30 seconds) and `signal` apply to opening the document. The call waits for the edge only when this device opens
- * the document by its URL for the first time.
+ * The options of `openDocument()`. `timeoutMs` (default: 30 seconds) and `signal` apply to opening the document. The call waits for the
+ * edge only when this device opens the document by its URL for the first time.
  */
 export interface DocumentOptions extends CallOptions {
   /**
@@ -34,10 +34,14 @@ export interface DocumentOptions extends CallOptions {
   readonly listed?: boolean
 }
 
-/** `error` says why the document cannot sync or save. docs/guides/documents.md explains how to handle each code. */
+/**
+ * An open document, as returned by `openDocument()`. Edit its content through `doc`. If it cannot sync or save, `error` says why, and
+ * docs/reference/errors.md explains how to handle each code.
+ */
 export interface SharedDocument extends Handle {
   /** Identifies the document for all members. Tokens and the `authorize` hook name documents by this id. */
   readonly id: string
+  /** The content, as an ordinary `Y.Doc` that works with any Yjs editor binding. */
   readonly doc: Doc
   /** The Yjs awareness instance, which editor bindings use for cursors, names and colours. */
   readonly awareness: Awareness
@@ -50,17 +54,27 @@ export interface SharedDocument extends Handle {
   /** The most durable place that all edits in `doc` have reached. `device` requires a persistent identity. */
   readonly saved: 'memory' | 'device' | 'edge'
   readonly members: DocumentMembers
+  /**
+   * Adds a listener, and returns a function that removes it.
+   *
+   * @example
+   * notes.on('status', ({ saved }) => console.log(saved === 'edge' ? 'Saved' : 'Saving …'))
+   */
   readonly on: On<DocumentEvents>
 }
 
+/** The events of a shared document. */
 export interface DocumentEvents extends HandleEvents {
   /** `role`, `synced`, `saved` or `error` changed. */
   status(document: SharedDocument): void
+  /** The list of members changed. */
   members(members: Member[]): void
 }
 
+/** What a member may do: read the document, also edit it, or also manage its members. */
 export type Role = 'read' | 'write' | 'admin'
 
+/** A member of a shared document. */
 export interface Member {
   readonly id: string
   /** The member's user, according to the edge's user directory. It is undefined without logins, and until the lookup has finished. */
@@ -73,6 +87,12 @@ export interface Member {
  * have no member list.
  */
 export interface DocumentMembers {
+  /**
+   * Returns the current members with their roles.
+   *
+   * @example
+   * for (const { userId, role } of notes.members.list()) console.log(userId, role)
+   */
   list(): Member[]
   /**
    * Makes a user a member, or changes the role of a member. The document appears in the user's `listDocuments()` on all of their devices,
@@ -80,7 +100,7 @@ export interface DocumentMembers {
    *
    * @throws {WaypostError} `user-unknown` if the user has never connected, or `mailbox-full` if too many unopened documents are waiting.
    * @example
-   * await spec.members.add({ userId: 'bob' }, 'write')
+   * await notes.members.add({ userId: 'bob' }, 'write')
    */
   add(userOrPeer: { readonly userId: string } | string, role: Role, options?: CallOptions): Promise<void>
   /**
@@ -102,7 +122,10 @@ export interface DocumentMembers {
   remove(userPeerOrUrl: { readonly userId: string } | string, options?: CallOptions): Promise<void>
 }
 
-/** `error` says why the list may be out of date, if the edge has refused this client or the device's storage has failed. */
+/**
+ * The listener of `watchDocuments()`. `error` says why the list may be out of date, if the edge has refused this client or the device's
+ * storage has failed.
+ */
 export type ListListener = (documents: ListedDocument[], error?: WaypostError) => void
 
 /** A document that this identity has opened on any of its devices, or that another user has shared with it. */
@@ -120,19 +143,24 @@ export interface ListedDocument {
   readonly openedAt: Date | undefined
 }
 
+/** The options of `fields()`. */
 export interface FieldsOptions<T> {
   /** How to resolve concurrent writes. A function receives the versions, newest first. Default: `newest`. */
   readonly conflict?: 'newest' | 'ask' | ((versions: T[]) => T)
 }
 
+/** A key-value view of a shared document, as returned by `fields()`. */
 export interface SharedFields<T> {
+  /** Returns the value of a key, or undefined if it has none. */
   get(key: string): T | undefined
   /**
-   * Accepts the same values as messages: JSON, `Map`, `Set`, `Date`, `bigint` and bytes. Throws for anything
-   * else.
+   * Sets the value of a key. It accepts the same values as a message (JSON, `Map`, `Set`, `Date`, `bigint` and bytes), and throws for
+   * anything else.
    */
   set(key: string, value: T): void
+  /** Removes a key and its value. */
   delete(key: string): void
+  /** Returns all keys that have a value. */
   keys(): string[]
   /**
    * `conflict` fires only with the option `conflict: 'ask'`. After a conflict, `get` returns the newest version until the key is set again.

@@ -163,9 +163,11 @@ function persistAfterFirstEdit(doc: Y.Doc): void {
 }
 
 /**
- * Lists the documents that other users have shared and that are still unopened, and then those that this identity has opened on any
- * device, most recent first. It waits for the edge
- * for up to three seconds (or half of `timeoutMs`, if that is less), and then returns the list that is stored on this device.
+ * Lists the user's documents. Those that others have shared and that are still unopened come first, followed by those that this identity
+ * has opened on any device, most recent first.
+ *
+ * The call waits for the edge for up to three seconds (or half of `timeoutMs`, if that is less), and then returns the list that is stored
+ * on this device.
  *
  * @example
  * for (const { name, url } of await listDocuments(waypost)) console.log(name ?? url)

@@ -3,6 +3,7 @@
 import type { Transport } from '../../protocol/node/transports.ts'
 import type { Closable, ConnectOptions, On, PeerId } from '../core/index.ts'
 
+/** The options of `connect()` in Node, in addition to those that browsers have. */
 export interface NodeOptions extends ConnectOptions {
   /** The folder for identities and their data. Default: `.waypost/identities` in the user's home directory. */
   readonly directory?: string
@@ -18,6 +19,7 @@ export interface NodeOptions extends ConnectOptions {
   readonly webrtc?: boolean
 }
 
+/** The result of `nodeStatus()`. */
 export interface NodeStatus {
   /**
    * `missing` means that `node-datachannel` is not installed or does not run on this system, so browsers are reached through
@@ -36,6 +38,7 @@ export interface NodeStatus {
   readonly connections: readonly { readonly peer: PeerId; readonly transport: Transport }[]
 }
 
+/** The state of the request that asks the router to forward this peer's TCP port. */
 export type MappingStatus =
   | { readonly state: 'requesting' }
   | { readonly state: 'failed'; readonly reason: string }
@@ -95,8 +98,11 @@ export interface PeerFinder extends Closable {
   readonly on: On<PeerFinderEvents>
 }
 
+/** The events of a `PeerFinder`. */
 export interface PeerFinderEvents {
+  /** A peer was found, and is now connected. */
   join(peer: NodePeer): void
+  /** A peer that was found is no longer connected. */
   leave(peer: NodePeer): void
   /** A source or one of its addresses failed. It will be retried, and other sources are not affected. */
   problem(error: Error, info: { readonly source: string }): void

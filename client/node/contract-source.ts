@@ -7,7 +7,8 @@ import type { PeerSource } from './api.ts'
  * addresses, separated by white space. `selector` is the function's four-byte selector in hexadecimal.
  *
  * @example
- * findPeers(waypost, 'game-servers', { sources: [contractSource(rpcUrl, contractAddress, selector)] })
+ * const source = contractSource('https://rpc.example', process.env.CONTRACT, process.env.SELECTOR)
+ * findPeers(waypost, 'game-servers', { sources: [source] })
  */
 export function contractSource(rpcUrl: string, contract: string, selector: string): PeerSource {
   const params = [{ to: contract, data: selector }, 'latest']

@@ -11,7 +11,7 @@ import type {
   Receipt,
 } from '../core/index.ts'
 
-/** `timeoutMs` and `signal` apply to opening the routes. */
+/** The options of `openPrivateRoutes()`. `timeoutMs` and `signal` apply to opening the routes. */
 export interface PrivateRoutesOptions extends CallOptions {
   /**
    * Whether to also act as a hop and forward other users' cells. With `true`, the edge chooses the layer.
@@ -30,21 +30,39 @@ export interface PrivateRoutesOptions extends CallOptions {
   readonly shareAddress?: boolean
 }
 
-/** `state` is `connected` until the routes close. `status().isReady` says whether messages can be sent. */
+/**
+ * The handle that `openPrivateRoutes()` returns. Its `state` is `connected` until it closes, so check `status().isReady` to find out
+ * whether messages can be sent.
+ */
 export interface PrivateRoutes extends Handle {
-  /** Opens a named channel. Calling it again with the same name returns the same channel. */
+  /**
+   * Opens a named channel. Calling it again with the same name returns the same channel.
+   *
+   * @example
+   * routes.channel<string>('tips').on('message', (text) => console.log(text))
+   */
   channel<Message = unknown, Reply = unknown>(
     name: string,
     options?: ChannelOptions<Message>,
   ): PrivateChannel<Message, Reply>
   /**
-   * Resolves to an address that lets others write to us for 30 days. With `renew`, our mailbox stops accepting all earlier
-   * addresses. The default timeout is the same as for `send`.
+   * Resolves to an address that lets others write to you for 30 days. With `renew`, your mailbox stops accepting all earlier addresses.
+   * The default timeout is the same as for `send`.
+   *
+   * @example
+   * console.log(`Write to me at ${await routes.address()}`)
    */
   address(options?: CallOptions & { readonly renew?: boolean }): Promise<string>
+  /**
+   * Returns whether messages can be sent, and how many hops and users the network has.
+   *
+   * @example
+   * const { isReady, users } = routes.status()
+   */
   status(): PrivateStatus
 }
 
+/** The result of `routes.status()`. */
 export interface PrivateStatus {
   /** False while messages cannot be sent, because there are too few hops or users, or no working route. */
   readonly isReady: boolean
@@ -57,11 +75,13 @@ export interface PrivateStatus {
   readonly layer: 'entry' | 'middle' | 'delivery' | undefined
 }
 
+/** The options of `send()` and `request()` on a private channel. */
 export interface PrivateSendOptions extends CallOptions {
   /** The recipient's address, or a peer whose address we know because it has written to us or has shared the address in a room. */
   readonly to: string | Contact
 }
 
+/** A named channel whose messages travel over private routes. */
 export interface PrivateChannel<Message = unknown, Reply = unknown> {
   /**
    * Sends a message. Resolves with `via: 'relay'` once the peer has received it, or with `via: 'mailbox'`
@@ -73,7 +93,12 @@ export interface PrivateChannel<Message = unknown, Reply = unknown> {
    * await routes.channel('tips').send('Check the March invoices.', { to: address })
    */
   send(message: Message, options: PrivateSendOptions): Promise<Receipt>
-  /** Sends a request, and resolves to the value that the peer's listener returns. Both peers must be online. */
+  /**
+   * Sends a request, and resolves to the value that the peer's listener returns. Both peers must be online.
+   *
+   * @example
+   * const answer = await routes.channel('questions').request('Is it safe to talk?', { to: address })
+   */
   request(message: Message, options: PrivateSendOptions): Promise<Reply>
   readonly on: On<Pick<ChannelEvents<Message, Reply, Contact>, 'message'>>
 }

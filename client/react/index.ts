@@ -69,7 +69,7 @@ export function useStatus<Selected = Omit<Status, 'report'>>(
 }
 
 /**
- * Returns our presence, and a function that merges changes into it. Changes made while joining are sent once the room is joined.
+ * Returns your own presence, and a function that merges changes into it. Changes made while joining are sent once the room is joined.
  *
  * @example
  * const [presence, updatePresence] = usePresence(room)
@@ -116,7 +116,7 @@ export function usePeers<Presence extends object, Selected = Peer<Presence>>(
 }
 
 /**
- * Returns a channel of a room, or one of the client's own channels, which carry mail. Receive with `useListener`.
+ * Returns a channel of a room, or one of the client's own channels, which carry mail. Use `useListener` to receive its messages.
  *
  * @example
  * const [mail] = useChannel<string>(waypost, 'mail')
@@ -148,10 +148,11 @@ export function useChannel(
 }
 
 /**
- * Listens to an event of a client, a room, a channel or any other handle while the component is mounted. The listener may be a new function
- * in each render.
+ * Listens to an event of a client, a room, a channel or any other handle while the component is mounted. The listener may be a new
+ * function in each render.
  *
  * @example
+ * const [lines, setLines] = useState<string[]>([])
  * useListener(room?.channel<string>('chat'), 'message', (text) => setLines((lines) => [...lines, text]))
  */
 export function useListener<Events, Name extends keyof Events>(

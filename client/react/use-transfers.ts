@@ -4,7 +4,7 @@ import { useEffect, useState } from 'react'
 import type { Contact, FileOptions, FileResult, IncomingFile, To } from '../index.ts'
 import type { HookError } from './types.ts'
 
-/** A file that we are sending or that was offered to us. */
+/** A file that you are sending, or that a peer has offered to you. */
 export interface FileTransfer {
   /** Use it as the React key. */
   readonly key: string
@@ -30,8 +30,11 @@ export interface FileTransfer {
   remove(): void
 }
 
+/** Any channel that can send files, whether it belongs to a room or to the client. */
 interface FileChannel {
+  /** The channel's `sendFile` method. */
   sendFile(file: Blob, options: never): Promise<unknown>
+  /** The channel's `on` method. */
   on(event: 'file', listener: (file: IncomingFile, info: { readonly from: Contact }) => void): () => void
 }
 

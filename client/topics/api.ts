@@ -12,7 +12,7 @@ import type {
 } from '../core/index.ts'
 
 /**
- * `timeoutMs` and `signal` apply to opening the topic. Messages that fail the `schema` are neither delivered
+ * The options of `openTopic()`. `timeoutMs` and `signal` apply to opening the topic. Messages that fail the `schema` are neither delivered
  * nor forwarded.
  */
 export interface TopicOptions<Message> extends ChannelOptions<Message>, CallOptions {
@@ -28,7 +28,10 @@ export interface TopicOptions<Message> extends ChannelOptions<Message>, CallOpti
   readonly gossip?: Partial<GossipSettings>
 }
 
-/** While the state is `reconnecting`, messages still travel over direct links between subscribers. */
+/**
+ * A subscription to a topic, as returned by `openTopic()`. While its state is `reconnecting`, messages still travel over direct links
+ * between subscribers.
+ */
 export interface Topic<Message = unknown> extends Handle {
   readonly name: string
   /** The number of subscribers, including this client. In topics with more than ten subscribers, it is an estimate. */
@@ -46,30 +49,34 @@ export interface Topic<Message = unknown> extends Handle {
   readonly on: On<TopicEvents<Message>>
 }
 
+/** The options of `topic.send()`. */
 export interface TopicSendOptions extends SendOptions {
   /**
    * After the relay has accepted the message, also waits until this many different peers have confirmed that they have it. Only direct
    * neighbours can confirm, and a subscriber has about six of them, or three on a phone. Default: 0. Maximum: 12.
    *
    * @example
-   * await blocks.send(block, { confirmations: 3, timeoutMs: 5_000 })
+   * await news.send('The vote is open.', { confirmations: 3, timeoutMs: 5_000 })
    */
   readonly confirmations?: number
 }
 
+/** The events of a topic. */
 export interface TopicEvents<Message> extends HandleEvents {
-  /** Each message is delivered once. A message that was recovered from a neighbour may arrive out of order. */
+  /** A message arrived. Each message is delivered once, but one that was recovered from a neighbour may arrive out of order. */
   message(message: Message, info: TopicMessageInfo): void
   /**
    * This subscriber may have missed messages, for example during a long outage. Reload whatever state you derive from them.
    *
    * @example
-   * scores.on('missed', async () => show(await fetchScores()))
+   * news.on('missed', async () => show(await (await fetch('/api/news')).json()))
    */
   missed(): void
+  /** The number of subscribers changed. */
   size(size: number): void
 }
 
+/** The second argument of a topic's `message` listener. */
 export interface TopicMessageInfo {
   readonly from: Contact
   /**

@@ -14,6 +14,7 @@ export { createRecoveryPhrase, recoveryPhraseSecret } from './recovery-phrase.ts
 
 export { type ReplaceOptions, replaceIdentity } from './replacement.ts'
 
+/** A user of a closed edge, as returned by `findUser()`. */
 export interface User {
   readonly userId: string
   /** The id of the user's identity, which is the same on all of their devices. */
@@ -22,6 +23,7 @@ export interface User {
   readonly safetyNumber: string
 }
 
+/** One of the user's devices, as returned by `listDevices()`. */
 export interface Device {
   readonly id: string
   /** The browser and the system, such as 'Firefox on Android', as the device reported them. */
@@ -97,7 +99,7 @@ export async function removeDevice(waypost: Waypost, deviceId: string): Promise<
  *
  * @throws {WaypostError} `not-allowed` if vouching is off or this identity is too new, or `quota` if today's vouchers are used up.
  * @example
- * const voucher = await vouchFor(waypost, newcomerId)
+ * const voucher = await vouchFor(waypost, peerId)
  */
 export async function vouchFor(waypost: Waypost, peer: string): Promise<string> {
   parsePeerId(peer) // Throws if the id is malformed.

@@ -5,7 +5,10 @@ import { Users } from './users.ts'
 
 export type { Users }
 
-/** Moves the documents to the next identity. `finish` is called with a client of that identity, once the directory has accepted it. */
+/**
+ * Moves the documents to the next identity. `finish` is called with a client of that identity, once the directory has accepted it.
+ * @hidden
+ */
 export type DocumentMover = (
   waypost: Waypost,
   next: OpenIdentity,

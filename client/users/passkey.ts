@@ -5,6 +5,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { checkOptions } from '../core/index.ts'
 
+/** The options of `passkeySecret()`. */
 export interface PasskeyOptions {
   /** Creates a new passkey with this account name, instead of asking for an existing one. Do this once per user, not once per device. */
   readonly create?: { readonly userName: string } | undefined

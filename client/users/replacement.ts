@@ -15,6 +15,7 @@ import {
 } from '../core/index.ts'
 import { type DocumentMover, request, usersOf } from './index.ts'
 
+/** The options of `replaceIdentity()`. */
 export interface ReplaceOptions {
   /** Returns the new secret. From now on, `identity.secret` must return the same on the user's other devices. */
   readonly secret: IdentitySecret

@@ -108,6 +108,7 @@ export const RANGES = {
 
 type Choices = { [Name in keyof typeof CHOICES]: (typeof CHOICES)[Name][number] }
 
+/** The settings of `configure()`. Each one is listed with its default, or with its choices, of which the first is the default. */
 export interface ConnectionSettings extends Readonly<typeof RATES & typeof NUMBERS & Choices> {
   /** The ids of peers that are preferred as supernodes. All peers in an overlay should use the same list. */
   readonly supernodes: readonly string[]

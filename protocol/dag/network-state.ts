@@ -14,6 +14,7 @@ export type TopologyChange = { readonly peer: string } & (
   | { readonly type: 'link-failed' }
 )
 
+/** What the members have agreed on about one node of the network. */
 export interface NetworkNode {
   readonly capabilities: readonly string[]
   /** Maps each node to which this node has a link to the round-trip time when the link was reported, in milliseconds. */

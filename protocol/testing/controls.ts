@@ -4,6 +4,7 @@ import type { Meters, Usage } from './ledger.ts'
 
 export type Vars = Readonly<Record<string, string | number>>
 
+/** Tunes the production-like mode, in which a test edge imitates Cloudflare's isolates, latency and limits. */
 export interface CloudOptions {
   /** How many isolates share the Worker's requests, each with its own module state. Default: 3. */
   readonly isolates?: number
@@ -24,6 +25,7 @@ export interface PlatformOptions extends Required<CloudOptions> {
   readonly classes: Readonly<Record<string, string>>
 }
 
+/** A request that the Worker has handled, as returned by `edge.requests()`. */
 export interface RequestRecord {
   readonly method: string
   readonly path: string
@@ -34,36 +36,73 @@ export interface RequestRecord {
   readonly calls: readonly string[]
 }
 
+/** The methods with which a test controls an edge's clock, objects, deploys and meters. */
 export interface Controls {
   /**
    * Moves the edge's clock forward, and runs the alarms and timers that become due. Connected clients count as having sent their pings,
    * unless `assumePings` is false. The clients' clocks do not move, so the edge treats whatever they sign afterwards as outdated. Start a
    * new edge for the next test.
+   *
+   * @example
+   * await edge.advance(8 * 86_400_000) // Eight days pass, so that waiting mail expires.
    */
   advance(ms: number, options?: { readonly assumePings?: boolean }): Promise<void>
-  /** Returns what Cloudflare would bill since the start or the last `resetMeters()`. Waits for object calls that are in progress. */
+  /**
+   * Returns what Cloudflare would bill since the start or the last `resetMeters()`. Waits for object calls that are in progress.
+   *
+   * @example
+   * const { workerRequests, rowsWritten } = await edge.meters()
+   */
   meters(): Promise<Meters>
-  /** Sets the meters to zero and clears `requests()`. */
+  /**
+   * Sets the meters to zero and clears `requests()`.
+   *
+   * @example
+   * await edge.resetMeters()
+   * await waypost.join('lobby')
+   * const costOfJoining = await edge.meters()
+   */
   resetMeters(): Promise<void>
-  /** Returns the last 1,000 requests to the Worker, with the object calls of each. */
+  /**
+   * Returns the last 1,000 requests to the Worker, with the object calls of each.
+   *
+   * @example
+   * for (const { method, path, status } of await edge.requests()) console.log(method, path, status)
+   */
   requests(): Promise<readonly RequestRecord[]>
   /**
    * Hibernates all idle objects, or those of one class, and returns how many were running. They lose their memory and keep their sockets.
    * As on Cloudflare, an object with a pending timer or call is not idle.
+   *
+   * @example
+   * await edge.evict('SignalingRoom')
    */
   evict(className?: string): Promise<number>
-  /** Discards the Worker's isolates, so that the next requests start with fresh module state. */
+  /**
+   * Discards the Worker's isolates, so that the next requests start with fresh module state.
+   *
+   * @example
+   * await edge.replaceIsolates()
+   */
   replaceIsolates(): Promise<void>
   /**
    * Simulates a deploy with changed settings, where `null` removes a setting. The Worker changes immediately, idle objects hibernate and
    * keep their sockets, and busy objects are reset. With `deferred`, a busy object instead keeps the old settings until it is idle, for up
    * to five minutes. This simulates `wrangler secret put`.
+   *
+   * @example
+   * await edge.deploy({ vars: { ROOM_PEERS_MAX: 2 } })
    */
   deploy(changes?: {
     readonly vars?: Readonly<Record<string, string | number | null>>
     readonly deferred?: boolean
   }): Promise<void>
-  /** Replaces the plan's daily limits. `setLimits({ rowsWritten: 0 })` makes every write fail, and `setLimits({})` removes all limits. */
+  /**
+   * Replaces the plan's daily limits. `setLimits({ rowsWritten: 0 })` makes every write fail, and `setLimits({})` removes all limits.
+   *
+   * @example
+   * await edge.setLimits({ rowsWritten: 0 })
+   */
   setLimits(limits: Partial<Usage>): Promise<void>
 }
 

@@ -56,9 +56,14 @@ const COUNTERS = [
   'storedBytes',
 ] as const
 
+/**
+ * One of `workerRequests`, `calls`, `alarms`, `socketMessages`, `pings`, `wakeUps`, `awakeMs`, `rowsRead`, `rowsWritten` and
+ * `storedBytes`.
+ */
 export type Counter = (typeof COUNTERS)[number]
 type Totals = Record<Counter, number>
 
+/** What Cloudflare would bill, together with the counters from which it is computed. */
 export interface Meters extends Usage, Readonly<Totals> {
   /** Each counter by route, class or method, for example `by.calls['SignalingRoom.fetch']` and `by.pings.SignalingRoom`. */
   readonly by: Readonly<Record<Counter, Readonly<Record<string, number>>>>

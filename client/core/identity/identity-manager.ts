@@ -318,6 +318,12 @@ async function signOut(
   }
 }
 
+/**
+ * Manages the persistent identities in a folder, as `identities` does for the default one. Use it if you pass `directory` to `connect()`.
+ *
+ * @example
+ * const backup = await identitiesIn('./data').export('printer', 'correct horse battery staple')
+ */
 export function identitiesIn(directory?: string): Identities {
   return {
     list: () => list(directory),

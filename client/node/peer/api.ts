@@ -39,11 +39,13 @@ export type KeepRequest = ({ readonly document: string } | { readonly content: s
   readonly keep?: boolean
 }
 
+/** A running always-on peer, as returned by `startPeer()`. */
 export interface AlwaysOnPeer extends Closable {
   readonly waypost: Waypost
   readonly tasks: readonly TaskStatus[]
 }
 
+/** The state of one of an always-on peer's tasks, such as keeping a document in sync. */
 export interface TaskStatus {
   readonly kind: 'room' | 'topic' | 'document' | 'content' | 'hop'
   /** The task's name. For a document, this is its invite URL without the secret. */

@@ -64,7 +64,10 @@ const OPTIONS = {
 const WATCH_MS = 1_000
 const SUMMARY_MS = 600_000
 
-/** Runs the `waypost peer` command with the given arguments, and resolves to its exit code. */
+/**
+ * Runs the `waypost peer` command with the given arguments, and resolves to its exit code.
+ * @hidden
+ */
 export async function runPeerCommand(args: readonly string[]): Promise<number> {
   const stopped = new Promise((resolve) => process.once('SIGINT', resolve).once('SIGTERM', resolve))
   let peer: AlwaysOnPeer

@@ -42,6 +42,7 @@ export type IdentityCode =
   | 'wrong-passphrase'
   | 'backup-damaged'
 
+/** The `code` of a `WaypostError`, such as `timeout` or `room-full`. docs/reference/errors.md gives the cause and remedy of each one. */
 export type ErrorCode = keyof typeof HINTS | IdentityCode | DocumentCode | LazyCode | SignOutCode
 
 /**

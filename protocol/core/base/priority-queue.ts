@@ -4,6 +4,7 @@
 import { Queue } from './queue.ts'
 
 export const PRIORITIES = ['critical', 'high', 'normal', 'low'] as const
+/** One of `critical`, `high`, `normal` and `low`. When messages queue up, each priority is served twice as often as the next by default. */
 export type Priority = (typeof PRIORITIES)[number]
 
 /**

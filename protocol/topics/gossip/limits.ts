@@ -2,6 +2,7 @@
 
 import { RELAYED_AGE_MAX_MS, RELAYED_AHEAD_MAX_MS } from '../limits.ts'
 
+/** Tunes how the subscribers of a topic recover lost messages from each other. Durations are in milliseconds. */
 export interface GossipSettings {
   /** Maximum delay before the ids of new messages are announced to neighbours. Default: 1,000. */
   readonly heartbeatMs: number

@@ -3,9 +3,9 @@
 
 /** One setting. `Raw` is the type of its value in the configuration, before parsing. */
 export interface Setting<Value, Raw = string> {
-  /** What the setting does. docs/operations.md repeats this text. */
+  /** What the setting does. docs/reference/settings.md repeats this text. */
   readonly description: string
-  /** The default value, formatted for docs/operations.md. */
+  /** The default value, formatted for docs/reference/settings.md. */
   readonly default: string
   readonly min?: number
   readonly max?: number

@@ -18,7 +18,10 @@ import { type PeerId, peerIdText } from '../../identity/peer-id.ts'
 import { DENIED } from '../../wire/frame-registry.ts'
 import type { AccessFrame, RosterMember } from '../../wire/frames.ts'
 
-/** What the application has granted to a member on a closed edge. */
+/**
+ * What the application has granted to a member on a closed edge.
+ * @hidden
+ */
 export interface MemberAccess extends Pick<AccessFrame, 'denied' | 'user'> {
   readonly userId?: string | undefined
   /** The user that the edge has named, if `userId` is unset because we remember another key for that user. */
