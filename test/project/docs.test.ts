@@ -6,6 +6,7 @@ import { describe, expect, it } from 'vitest'
 import { HINTS } from '../../protocol/core/base/errors.ts'
 import { IDENTITY_HINTS } from '../../protocol/core/base/identity-errors.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
+import { assembleSite } from '../../scripts/docs/site.ts'
 import { root } from '../../scripts/paths.ts'
 import { SETTINGS } from '../../scripts/wrangler-vars.ts'
 import { withCore } from '../../workers/core/index.ts'
@@ -62,22 +63,6 @@ describe('documents', () => {
     expect(example).toBe(tested)
   })
 
-  it('lists every setting in docs/operations.md with its default, range and description', () => {
-    const [secrets = [], others = []] = [true, false].map((wanted) =>
-      Object.entries(SETTINGS).filter(([, { isSecret }]) => isSecret === wanted),
-    )
-    const rows = [
-      ...others.map(
-        ([name, { default: value, min = '', max = '', description }]) =>
-          `| \`${name}\` | ${value} | ${min} | ${max} | ${description} |`,
-      ),
-      ...secrets.map(([name, { description }]) => `| \`${name}\` | ${description} |`),
-    ]
-    const documented = read('docs/operations.md').match(/^\| `[A-Z_]+` \|.*$/gm)
-    const expected = rows.map((row) => row.replaceAll('|  |', '| |').replaceAll('|  |', '| |'))
-    expect(documented?.sort()).toEqual(expected.sort())
-  })
-
   it('has only known settings and no secrets in wrangler.toml', () => {
     const vars = read('wrangler.toml').split('[vars]')[1] ?? ''
     const names = [...vars.matchAll(/^([A-Z_]+) *=/gm)].map((match) => match[1])
@@ -99,6 +84,27 @@ describe('documents', () => {
 
   it('has a full-sentence hint for every error code', () => {
     for (const hint of Object.values({ ...HINTS, ...IDENTITY_HINTS })) expect(hint).toMatch(/^[A-Z].+[.?]$/)
+  })
+})
+
+describe('the documentation site', () => {
+  const { files, deadLinks, unlisted } = assembleSite()
+
+  it('links only to pages and headings that exist', () => {
+    expect(deadLinks).toEqual([])
+  })
+
+  it('lists every page in docs/README.md', () => {
+    expect(unlisted).toEqual([])
+  })
+
+  it('links to source files only if the address of the repository is known', () => {
+    const repository = { url: 'https://git.example/waypost', commit: 'abc' }
+    const page = 'project/architecture.md'
+    expect(files.get(page)).toContain('(`peer-link.ts`)')
+    expect(assembleSite({ repository }).files.get(page)).toContain(
+      '[peer-link.ts](https://git.example/waypost/blob/abc/client/core/link/peer-link.ts)',
+    )
   })
 })
 

@@ -75,7 +75,7 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
     return output[0].code.length
   }
 
-  it('contains the client, the edge and the CLI, and nothing else', () => {
+  it('contains the client, the edge, the CLI and the documentation, and nothing else', () => {
     const expected = [
       /^dist\/(?:client|protocol)\/.*\.d\.ts$/,
       /^dist\/(?:chunks|client)\/.*\.js$/,
@@ -84,10 +84,11 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
       /^examples\/[\w./-]+$/,
       /^cli\/(?:Containerfile|waypost\.service)$/,
       /^client\/node\/peer\/(?:Containerfile|waypost-peer\.service)$/,
-      /^(?:package\.json|README\.md|LICENSE|CHANGELOG\.md)$/,
+      /^docs\/(?!decisions\/|index\.md)[\w/-]+\.md$/,
+      /^(?:package\.json|README\.md|LICENSE|CHANGELOG\.md|SECURITY\.md)$/,
     ]
     expect(files.filter((path) => !expected.some((pattern) => pattern.test(path)))).toEqual([])
-    for (const path of ['dist/client/index.js', 'dist/client/index.d.ts', 'LICENSE']) {
+    for (const path of ['dist/client/index.js', 'dist/client/index.d.ts', 'docs/README.md', 'LICENSE']) {
       expect(files).toContain(path)
     }
   })

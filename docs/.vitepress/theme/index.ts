@@ -1,0 +1,13 @@
+// The site's theme is VitePress's default one with Waypost's colours and with diagrams.
+
+import type { Theme } from 'vitepress'
+import DefaultTheme from 'vitepress/theme-without-fonts'
+import { MermaidDiagram } from './mermaid-diagram.ts'
+import './style.css'
+
+export default {
+  extends: DefaultTheme,
+  enhanceApp({ app }) {
+    app.component('MermaidDiagram', MermaidDiagram)
+  },
+} satisfies Theme

@@ -1,0 +1,49 @@
+// The few facts about Markdown that the documentation tools need: where its links and headings are, and how to write a code block.
+
+import { slugOf } from '../../docs/.vitepress/slug.ts'
+
+export { slugOf }
+
+const FENCE = /^ *(`{3,})[^`\n]*\n[\s\S]*?^ *\1$/gm
+const LINK = /(!?)\[((?:[^[\]`]|`[^`]*`)*)\]\(([^)\s]+)\)/
+/** Code comes first among the alternatives, so that anything in it that looks like a link is skipped. */
+const CODE_OR_LINK = new RegExp(`${FENCE.source}|\`[^\`\n]*\`|${LINK.source}|\\b(src|href)="([^"]+)"`, 'gm')
+
+export interface Link {
+  /** The link's text, or undefined for an HTML attribute. */
+  readonly text: string | undefined
+  readonly target: string
+}
+
+/** Replaces the target of each relative link and image. If `targetOf` returns undefined, only the link's text remains. */
+export function mapLinks(markdown: string, targetOf: (link: Link) => string | undefined): string {
+  return markdown.replace(CODE_OR_LINK, (whole, _fence, bang, text, inline, attribute, quoted) => {
+    const target: string | undefined = inline ?? quoted
+    if (target === undefined || /^[a-z]+:/.test(target)) return whole
+    const mapped = targetOf({ text, target })
+    if (attribute) return mapped === undefined ? '' : `${attribute}="${mapped}"`
+    if (mapped !== undefined) return `${bang}[${text}](${mapped})`
+    return /^[\w.-]*[./][\w./-]*$/.test(text) ? `\`${text}\`` : text
+  })
+}
+
+export function headingsOf(markdown: string): readonly string[] {
+  const headings = markdown.replace(FENCE, '').matchAll(/^#+ (.+)$/gm)
+  return [...headings].map(([, text = '']) => text.replace(new RegExp(LINK, 'g'), '$2'))
+}
+
+/** Returns the anchors of a page. A repeated heading gets a numbered suffix. */
+export function anchorsOf(markdown: string): ReadonlySet<string> {
+  const anchors = new Set<string>()
+  for (const slug of headingsOf(markdown).map(slugOf)) {
+    let anchor = slug
+    for (let count = 1; anchors.has(anchor); count++) anchor = `${slug}-${count}`
+    anchors.add(anchor)
+  }
+  return anchors
+}
+
+export function codeBlock(language: string, code: string): string {
+  const fence = code.includes('```') ? '````' : '```'
+  return `${fence}${language}\n${code.trimEnd()}\n${fence}`
+}
