@@ -20,15 +20,15 @@ describe.each(modelNames())('the model %s', (name) => {
     expect(current).not.toEqual([])
   })
 
-  it('shows that honest runs complete, and that a broken variant fails', () => {
+  it('shows that honest runs complete, and that each property fails in a broken variant', () => {
     expect(model.text).toContain('(* @reachable ')
     const [original, ...variants] = model.cases
-    const refuted = variants.flatMap(({ expected }) =>
-      Object.keys(expected).filter(
-        (query) => expected[query] === 'false' && original?.expected[query] === 'true',
-      ),
+    const properties = Object.entries(original?.expected ?? {}).filter(([, verdict]) => verdict === 'true')
+    const neverFailing = properties.filter(
+      ([query]) => !variants.some(({ expected }) => expected[query] === 'false'),
     )
-    expect(refuted).not.toEqual([])
+    expect(properties).not.toEqual([])
+    expect(neverFailing).toEqual([])
   })
 
   it('names only source files that exist', () => {
