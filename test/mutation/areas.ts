@@ -9,6 +9,8 @@ export interface Area {
   readonly mutate: readonly string[]
   /** Glob patterns. Put the fastest and most sensitive tests first. */
   readonly tests: readonly string[]
+  /** Parts of the titles of tests that are left out because they take long. A survivor has to pass every test that reaches it. */
+  readonly skip?: readonly string[]
 }
 
 const within = (folder: string, ...names: string[]) => names.map((name) => `${folder}/${name}`)
@@ -26,8 +28,90 @@ export const AREAS: Readonly<Record<string, Area>> = {
     ),
     tests: [
       'test/core/session/handshake/golden.test.ts',
-      'test/core/session/handshake/{erasure,handshake,attacks,path-joiner}.test.ts',
+      'test/core/session/handshake/{erasure,inputs,handshake,attacks,path-joiner}.test.ts',
     ],
+  },
+  access: {
+    mutate: [
+      ...within('protocol/core/access', 'access.ts', 'lease.ts'),
+      ...within(
+        'workers/core/access',
+        'token.ts',
+        'authorization.ts',
+        'route-access.ts',
+        'compat-clients.ts',
+      ),
+      'workers/core/admin-token.ts',
+      'workers/core/admission.ts authenticateRequest authenticate',
+      'client/token.ts',
+    ],
+    tests: ['test/core/access/{rules,create-token}.test.ts', 'test/core/access/*.worker.test.ts'],
+  },
+  passes: {
+    mutate: within('protocol/core/admission', 'pass.ts', 'pass-issuer.ts', 'challenge.ts', 'keys.ts'),
+    tests: ['test/core/admission/{golden,refusals,terms,difficulty}.test.ts'],
+  },
+  documents: {
+    mutate: within('protocol/documents', 'roster.ts', 'crypto/keys.ts', 'crypto/signatures.ts'),
+    tests: ['test/documents/{roster,signatures,keys,golden}.test.ts'],
+  },
+  hpke: {
+    mutate: within('protocol/core/crypto', 'hpke.ts', 'equal-macs.ts'),
+    tests: ['test/core/crypto/{hpke,erasure}.test.ts'],
+  },
+  records: {
+    mutate: within(
+      'protocol/core/session/records',
+      'epoch.ts',
+      'key-update.ts',
+      'receiver.ts',
+      'record-layer.ts',
+      'sender.ts',
+    ),
+    tests: ['test/core/session/records/*.test.ts', 'test/core/session/handshake/golden.test.ts'],
+    skip: ['pure with', 'with pure', 'mixed with', 'with mixed', 'of random bytes', 'if any bit is flipped'],
+  },
+  groups: {
+    mutate: within(
+      'protocol/core/group-encryption',
+      'certificate.ts',
+      'group-session.ts',
+      'key-chain.ts',
+      'receiver.ts',
+      'sender.ts',
+    ),
+    tests: [
+      'test/core/group-encryption/{golden,erasure,certificate,group-session,attacks,frame-buffer}.test.ts',
+    ],
+    skip: [
+      'with pure',
+      'with mixed',
+      'random bytes',
+      'any bit',
+      'BROADCAST_GENERATION_MAX broadcasts',
+      'in total size across',
+    ],
+  },
+  mail: {
+    mutate: within('protocol/mail/crypto', 'ratchet.ts', 'decryption.ts', 'initial-message.ts'),
+    tests: ['test/mail/crypto/{golden,erasure,ratchet,messages,attacks,forgeries}.test.ts'],
+    skip: [
+      'arbitrary',
+      'cannot fill the list',
+      'can skip 1,000',
+      'a peer that lost its state',
+      'from both sides at once',
+      'do not reveal',
+      "'s tag is rejected",
+      'crash safety',
+    ],
+  },
+  passwords: {
+    mutate: [
+      ...within('protocol/core/crypto', 'room-password.ts', 'passphrase-key.ts'),
+      'protocol/topics/crypto/password.ts',
+    ],
+    tests: ['test/core/crypto/passwords.test.ts', 'test/topics/password.test.ts'],
   },
 }
 

@@ -24,13 +24,13 @@ function strykerCommand(): string {
   return command
 }
 
-function configOf({ mutate, tests }: Area, folder: string) {
-  const testRunnerFiles = tests.flatMap((pattern) => globSync(pattern, { cwd: root }).sort())
+function configOf({ mutate, tests, skip = [] }: Area, folder: string) {
+  const files = tests.flatMap((pattern) => globSync(pattern, { cwd: root }).sort())
   return {
     mutate: mutate.flatMap(rangesOf),
     plugins: [join(import.meta.dirname, 'plugins.ts')],
     testRunner: 'in-process',
-    testRunnerFiles: [...new Set(testRunnerFiles)],
+    inProcess: { files: [...new Set(files)], skip },
     ignorers: ['messages'],
     coverageAnalysis: 'perTest',
     concurrency: 1,

@@ -1,6 +1,6 @@
 // The plugins that Stryker loads: our test runner, and the rule that leaves messages for people unmutated.
 
-import { Runner } from './runner.ts'
+import { Runner, type Selection } from './runner.ts'
 
 /** The part of Babel's `NodePath` that we use. */
 interface NodePath {
@@ -9,16 +9,17 @@ interface NodePath {
   readonly parent: { readonly callee?: { readonly name?: string } }
 }
 
-/** A message is a string that is passed to an error's constructor, or that has at least three words. `utf8()` marks a protocol's label. */
+/** A message is a string that is passed to an error's constructor, or that has at least three words. Protocol labels are not messages. */
 function shouldIgnore({ type, node, parent }: NodePath): string | undefined {
   if (type !== 'StringLiteral' && type !== 'TemplateLiteral') return undefined
   const text = node.value ?? node.quasis?.map(({ value }) => value.raw).join('x') ?? ''
   const callee = parent.callee?.name ?? ''
-  const isMessage = callee !== 'utf8' && (/\S \S+ \S/.test(text) || /^(?:Range|Type|Crypto)?Error$/.test(callee))
+  const isMessage =
+    !text.startsWith('waypost/') && (/\S \S+ \S/.test(text) || /^(?:Range|Type|Crypto)?Error$/.test(callee))
   return isMessage ? 'This is a message for people.' : undefined
 }
 
-const factory = Object.assign(({ testRunnerFiles }: { testRunnerFiles: string[] }) => new Runner(testRunnerFiles), {
+const factory = Object.assign(({ inProcess }: { inProcess: Selection }) => new Runner(inProcess), {
   inject: ['options'],
 })
 
@@ -27,4 +28,4 @@ export const strykerPlugins = [
   { kind: 'Ignore', name: 'messages', value: { shouldIgnore } },
 ]
 
-export const strykerValidationSchema = { properties: { testRunnerFiles: { type: 'array' } } }
+export const strykerValidationSchema = { properties: { inProcess: { type: 'object' } } }

@@ -34,8 +34,12 @@ const RECENT_KILLERS_MAX = 3
 /** The number of cases of a property test that does not set its own `numRuns`. */
 const PROPERTY_RUNS = 25
 
+/** The test files of an area, and parts of the titles of the tests to leave out. */
+export type Selection = Readonly<Record<'files' | 'skip', readonly string[]>>
+
 export class Runner {
   readonly #files: readonly string[]
+  readonly #skip: readonly string[]
   readonly #state: Instrumentation = {}
   readonly #loaded = new Map<string, Map<string, Test>>()
   readonly #durationsMs = new Map<string, number>()
@@ -44,7 +48,8 @@ export class Runner {
   #strayErrors: unknown[] = []
   #health: 'new' | 'used' | 'damaged' = 'new'
 
-  constructor(files: readonly string[]) {
+  constructor({ files, skip }: Selection) {
+    this.#skip = skip
     this.#files = files
   }
 
@@ -56,7 +61,8 @@ export class Runner {
     enableCompileCache()
     Object.assign(globalThis, { __stryker__: this.#state })
     registerHooks({
-      resolve: (name, context, next) => next(name === 'vitest' && context.parentURL !== API ? API : name, context),
+      resolve: (name, context, next) =>
+        next(name === 'vitest' && context.parentURL !== API ? API : name, context),
     })
     process.on('unhandledRejection', (error) => this.#strayErrors.push(error))
     const { default: fc } = await import('fast-check')
@@ -65,7 +71,7 @@ export class Runner {
 
   /** Runs all tests without a mutant. They run backwards, so that a test which depends on an earlier one fails here. */
   async dryRun() {
-    const tests = []
+    const tests: object[] = []
     for (const file of this.#files)
       for (const id of [...(await this.#testsIn(file)).keys()].reverse()) {
         this.#state.currentTestId = id
@@ -131,7 +137,9 @@ export class Runner {
     const { collect } = await import('./test-api.ts')
     const tests = new Map<string, Test>()
     const { href } = pathToFileURL(file)
-    const loaded = await collect(href)
+    const loaded = (await collect(href)).filter(
+      ({ title }) => !this.#skip.some((part) => title.includes(part)),
+    )
     // Golden tests compute their transcripts while they load, so each such file is one test that loads the file again.
     const reload = async () => {
       for (const test of await collect(`${href}?${this.#reloads++}`)) await test.run()

@@ -45,7 +45,8 @@ export function readExplained(area: string): Explained[] {
     const [file = '', ...blocks] = section.trim().split(/\n{2,}/)
     return blocks.flatMap((block, at) => {
       if (!block.startsWith('    ')) return []
-      if (blocks[at - 1]?.startsWith('    ') !== false) throw new Error(`${path} does not explain ${block.trim()}`)
+      if (blocks[at - 1]?.startsWith('    ') !== false)
+        throw new Error(`${path} does not explain ${block.trim()}`)
       return block.split('\n').map((line) => ({ file, mutant: line.trim() }))
     })
   })

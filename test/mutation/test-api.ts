@@ -7,7 +7,9 @@ import { chai, expect } from 'vitest'
 export { expect, expectTypeOf, vi } from 'vitest'
 
 const sortedKeys = (_key: string, value: unknown) =>
-  value?.constructor === Object ? Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1))) : value
+  value?.constructor === Object
+    ? Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)))
+    : value
 const withoutLayout = (text: string) => text.replace(/[\s,]/g, '')
 
 // Vitest's own matcher needs its test runner. The golden tests take snapshots of plain data, which vitest prints like JSON.
@@ -101,5 +103,8 @@ async function testsOf(suite: Suite, parents: readonly Suite[]): Promise<Test[]>
 
 /** Imports a test file and runs its `beforeAll` hooks. Returns its tests, except those that are tagged `slow`. */
 export function collect(url: string): Promise<Test[]> {
-  return testsOf(suiteOf('suite', url, () => import(url)), [])
+  return testsOf(
+    suiteOf('suite', url, () => import(url)),
+    [],
+  )
 }

@@ -43,7 +43,7 @@ import {
 
 let suite: Suite
 beforeAll(async () => {
-  suite = await suiteOf('pure')
+  suite = await suiteOf('native')
 })
 
 type Six = [Member, Member, Member, Member, Member, Member]

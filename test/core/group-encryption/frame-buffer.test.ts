@@ -21,7 +21,7 @@ import { carry, carryFrames, carryService, company, ed25519, idOf, leaves, Membe
 
 let suite: Suite
 beforeAll(async () => {
-  suite = await suiteOf('pure')
+  suite = await suiteOf('native')
 })
 
 type Six = [Member, Member, Member, Member, Member, Member]

@@ -187,3 +187,57 @@ describe('refused joins', () => {
     joins.close()
   })
 })
+
+describe('edge cases of joins', () => {
+  it('a path number is refused on a second channel, because both paths would have the same keys', async () => {
+    const { alice, bob } = both()
+    await accepted(bob, (await started(alice)).message)
+    const sameNumber = await started(both().alice, RELAY)
+    expect(await bob.receive(sameNumber.message, RELAY)).toEqual(drop('replayed'))
+  })
+
+  it('a peer starts no more joins once it has used the last path number', async () => {
+    const { bob } = both()
+    // These joins fail at once because of their invalid binding, but each uses up a number.
+    const failure = new Error('invalid')
+    const invalid = {
+      get kind(): never {
+        throw failure
+      },
+    } as never
+    for (let path = 1; path < 0xffff; path += 2) bob.start(invalid).catch(() => {})
+    expect((await bob.start(DTLS))?.path).toBe(0xffff)
+    expect(await bob.start(DTLS)).toBeUndefined()
+  })
+
+  it('a caller may reuse its buffers, and messages of the wrong length are malformed', async () => {
+    const session = { ...copy(sessions.alices), link: sessions.alices.link.slice() }
+    const [alice, { bob }] = [new PathJoiner(suite, session), both()]
+    session.link.fill(0)
+    const join = await started(alice)
+    const buffer = join.message.slice()
+    const accepting = accepted(bob, buffer)
+    buffer.fill(0)
+    const { accept } = await accepting
+    expect(await bob.receive(concat([join.message, buffer]), DTLS)).toEqual(drop('malformed'))
+    expect(await join.receive(accept.subarray(0, -1))).toEqual(drop('malformed'))
+    const joining = join.receive(accept)
+    accept.fill(0)
+    expect(await joining).toEqual({ kind: 'joined', path: 2 })
+  })
+
+  it('a join fails if the link closes while a MAC is being computed', async () => {
+    let macs = 0
+    const hmac: Suite['hash']['hmac'] = (...args) => {
+      if (++macs === 2) closing.close()
+      return suite.hash.hmac(...args)
+    }
+    const closing = new PathJoiner({ ...suite, hash: { ...suite.hash, hmac } }, copy(sessions.bobs))
+    const { alice, bob } = both()
+    const join = await started(alice)
+    expect(await closing.receive(join.message, DTLS)).toEqual(drop('unexpected'))
+    const joining = join.receive((await accepted(bob, join.message)).accept)
+    alice.close()
+    expect(await joining).toEqual(drop('mac'))
+  })
+})

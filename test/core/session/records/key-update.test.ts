@@ -8,7 +8,7 @@ import { OLD_EPOCH_MS } from '../../../../protocol/core/session/records/receiver
 import { STEP_MS } from '../../../../protocol/core/session/records/sender.ts'
 import { BACKENDS, suiteOf } from '../../crypto/suites.ts'
 import { drop } from '../handshake/peer-pair.ts'
-import { BULK, CONTROL, End, ends, GOSSIP, passes } from './record-pair.ts'
+import { BULK, CONTROL, End, ends, exchange, GOSSIP, offered, passes, sent } from './record-pair.ts'
 
 const suites = {} as Record<Backend, Suite>
 let suite: Suite
@@ -18,26 +18,6 @@ beforeAll(async () => {
 })
 
 const generationOf = (record: Uint8Array) => (record[1] as number) >>> 4
-
-async function offered(alice: End): Promise<Uint8Array> {
-  const offer = await alice.rekeying.offer()
-  if (offer === undefined) throw new Error('the key updater made no offer')
-  return offer
-}
-
-async function sent(answer: ReturnType<End['rekeying']['receive']>): Promise<Uint8Array> {
-  const what = await answer
-  if (what.kind !== 'send') throw new Error(`expected a message to send, but got ${JSON.stringify(what)}`)
-  return what.body
-}
-
-/** Exchanges the offer and the answer. No record uses the new keys yet. */
-async function exchange(alice: End, bob: End) {
-  const offer = await offered(alice)
-  const answer = await sent(bob.rekeying.receive('rekeyOffer', offer, bob.nowMs))
-  await sent(alice.rekeying.receive('rekeyAnswer', answer, alice.nowMs))
-  return { offer, answer }
-}
 
 describe.each(BACKENDS.flatMap((one) => BACKENDS.map((other) => [one, other] as const)))(
   '%s with %s',

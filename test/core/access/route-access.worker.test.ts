@@ -1,0 +1,316 @@
+// Tests who may call each kind of route. It runs the Worker's access checks in Node, in front of a handler that reports what they recorded.
+
+import { Hono } from 'hono'
+import { describe, expect, it, vi } from 'vitest'
+import { type Access, createToken } from '../../../client/token.ts'
+import { TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { DENIED, PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
+import { accessMode, leaseRoute, splitCredentials } from '../../../workers/core/access/authorization.ts'
+import { checkAccess } from '../../../workers/core/access/route-access.ts'
+import { isAdminToken } from '../../../workers/core/admin-token.ts'
+import type { Edge, EdgeContext, Env, Route, RouteAccess } from '../../../workers/core/feature.ts'
+import { settings } from '../../../workers/core/settings/settings.ts'
+import { hash, passFor, TEST_SECRET } from '../../support/passes.ts'
+
+type Variables = Edge['Variables']
+
+const TOKEN_SECRET = 's'.repeat(32)
+const ADMIN_TOKEN = toBase64url(new Uint8Array(32).fill(7))
+const CLOSED = { TOKEN_SECRET }
+const ada = new Uint8Array(32).fill(1)
+
+interface Call {
+  readonly env?: object
+  readonly url?: string
+  readonly bearer?: string
+  readonly headers?: Record<string, string>
+  readonly variables?: Partial<Variables>
+  readonly route?: Partial<Route>
+}
+
+/** Returns the outcome, which is the handler's status or the refusal's status and code, and the context that the checks filled in. */
+async function call(access: RouteAccess, { env, url = '/', bearer, headers, variables, route }: Call = {}) {
+  const audit = vi.fn(async () => 0)
+  const SERVICE_OBJECTS = { getByName: () => ({ run: audit }) }
+  const bindings = { PASS_SECRET: TEST_SECRET, SERVICE_OBJECTS, ...env } as unknown as Env
+  const full: Route = { summary: '', access, responses: {}, handler: (c) => c.body(null, 200), ...route }
+  const all = {
+    settings: settings(bindings),
+    network: 'default',
+    features: [],
+    priority: 'high',
+    ...variables,
+  }
+  let context!: EdgeContext
+  const app = new Hono<Edge>().post('/:room?', async (c) => {
+    context = c
+    for (const [name, value] of Object.entries(all)) c.set(name as keyof Variables, value as never)
+    return (await checkAccess(c, full)) ?? full.handler(c)
+  })
+  const init = {
+    method: 'POST',
+    headers: { ...headers, ...(bearer && { Authorization: `Bearer ${bearer}` }) },
+  }
+  const response = await app.request(url, init, bindings)
+  const { error } = response.ok ? {} : ((await response.json()) as { error?: Record<string, string> })
+  const outcome = error ? `${response.status} ${error.code}` : response.status
+  return { outcome, error, context, audit, ...context.var }
+}
+
+const outcomeOf = async (...args: Parameters<typeof call>) => (await call(...args)).outcome
+const credentials = async (access: Access, peer = ada) =>
+  `${await passFor(peer)}.${toBase64url(utf8(await createToken(TOKEN_SECRET, access)))}`
+
+describe('a route for operators', () => {
+  const env = { ADMIN_TOKEN }
+
+  it.each(['admin', 'viewer', 'viewerIfClosed'] as const)('%s needs the admin token', async (access) => {
+    const closed = { ...env, ...CLOSED }
+    expect(await outcomeOf(access, { env: CLOSED, bearer: ADMIN_TOKEN })).toBe('501 admin-off')
+    expect(await outcomeOf(access, { env: closed })).toBe('401 admin-missing')
+    expect(await outcomeOf(access, { env: closed, bearer: `${ADMIN_TOKEN}A` })).toBe('403 admin-wrong')
+    const { outcome, audit } = await call(access, { env: closed, bearer: ADMIN_TOKEN })
+    expect([outcome, audit.mock.calls.length]).toEqual([200, 1])
+  })
+
+  it('is open to viewers only if the settings say so, and never to a public page on a local edge', async () => {
+    const open = { ...env, ...CLOSED, NETWORK_VIEW: 'open' }
+    expect(await outcomeOf('public', { env: CLOSED })).toBe(200)
+    expect(await outcomeOf('viewerIfClosed', { env })).toBe(200)
+    expect(await outcomeOf('viewer', { env })).toBe('401 admin-missing')
+    expect(await outcomeOf('viewer', { env: open })).toBe(200)
+    expect(await outcomeOf('admin', { env: open })).toBe('401 admin-missing')
+    const headers = { Origin: 'https://example.com' }
+    expect(await outcomeOf('viewer', { env: open, headers })).toBe('401 admin-missing')
+  })
+
+  it('has no admin token unless one is set', async () => {
+    const { context } = await call('public')
+    for (const guess of ['', 'undefined']) expect(await isAdminToken(context, guess)).toBe(false)
+  })
+})
+
+describe('a route for peers', () => {
+  it("needs a valid pass for the network, and the owner's pass if it has an owner", async () => {
+    const bearer = await passFor(ada)
+    expect(await call({}, { bearer })).toMatchObject({
+      outcome: 200,
+      pass: { subject: ada },
+      lease: undefined,
+    })
+    expect(await outcomeOf({})).toBe('401 pass-missing')
+    expect(await outcomeOf({}, { bearer: await passFor(ada, { secret: ADMIN_TOKEN }) })).toBe(
+      '401 pass-forged',
+    )
+    expect(await outcomeOf({}, { bearer, variables: { network: 'other' } })).toBe('403 pass-foreign')
+    expect(await outcomeOf({ owner: () => ada }, { bearer })).toBe(200)
+    expect(await outcomeOf({ owner: () => new Uint8Array(32) }, { bearer })).toBe('403 pass-foreign')
+  })
+
+  it("takes a socket's pass from its subprotocols", async () => {
+    const offer = `${SUBPROTOCOL}, ${PASS_SUBPROTOCOL_PREFIX}${await passFor(ada)}`
+    const socket = {
+      route: { responses: { 101: { description: '' } } },
+      headers: { 'Sec-WebSocket-Protocol': offer },
+    }
+    expect(await outcomeOf({}, socket)).toBe(200)
+    expect(await outcomeOf({ owner: () => new Uint8Array(32) }, socket)).toBe('403 pass-foreign')
+  })
+
+  it('admits anonymous callers only on an open edge', async () => {
+    expect(await outcomeOf({ anonymous: true })).toBe(200)
+    const hook = { variables: { authorize: () => ({}) } }
+    expect(accessMode((await call('public', hook)).context)).toBe('hook')
+    for (const closed of [{ env: CLOSED }, { env: { TOKEN_JWKS_URL: 'https://login.example' } }, hook])
+      expect(await outcomeOf({ anonymous: true }, closed)).toBe('401 pass-missing')
+  })
+
+  it('applies the rate limit and the blacklist only to peers whom the application allows', async () => {
+    const admit = vi.fn(async () => [403, 'blacklisted', ''] as const)
+    const peer = crypto.getRandomValues(new Uint8Array(32))
+    const env = { ...CLOSED, RATE_LIMIT_LOCAL: 'on', RATE_PEER_PER_SECOND: 1 }
+    const variables = { features: [{ name: 'blacklist', admit }] }
+    expect(await outcomeOf({}, { env, variables, bearer: await passFor(peer) })).toBe('403 not-allowed')
+    expect(admit).not.toHaveBeenCalled()
+    const allowed = { env, variables, bearer: await credentials({}, peer) }
+    expect(await outcomeOf({}, allowed)).toBe('403 blacklisted')
+    expect(await firstRateLimit({}, allowed)).toMatchObject({ retryAfterMs: expect.any(Number) })
+  })
+})
+
+async function firstRateLimit(access: RouteAccess, how: Call) {
+  for (let tries = 0; tries < 100; tries++) {
+    const { outcome, error } = await call(access, how)
+    if (outcome === '429 rate-limited') return error
+  }
+  return undefined
+}
+
+describe('on a closed edge', () => {
+  const asUser = async (access: Access, room = '', rule: RouteAccess = { right: 'join' }, more: Call = {}) =>
+    call(rule, {
+      env: CLOSED,
+      bearer: await credentials(access),
+      url: `/${encodeURIComponent(room)}`,
+      ...more,
+    })
+
+  it("a peer gets a lease with its token's user and rights", async () => {
+    const lease = {
+      peer: peerIdText(ada),
+      denied: DENIED.send,
+      user: '{"userId":"ada"}',
+      lifetimeMs: 600_000,
+    }
+    const access = { userId: 'ada', readOnly: ['lobby'] }
+    expect(await asUser(access, 'lobby')).toMatchObject({ lease, access, signed: access, userId: 'ada' })
+    expect((await asUser({ expiresAt: new Date(Date.now() + 50_000) })).lease?.lifetimeMs).toBe(60_000)
+  })
+
+  it.each<[string, Access, Access]>([
+    ['lobby', { rooms: ['lobby'], rights: ['join'] }, { rooms: ['other'] }],
+    ['lobby', { networks: ['default'] }, { rights: ['dht'] }],
+    ['waypost/document:abc/key', { rooms: [], documents: ['abc'], rights: ['join'] }, { documents: ['x'] }],
+    ['waypost/document:abc', { networks: ['default'] }, { rights: ['dht'] }],
+    ['waypost/group/abc', { rooms: [], rights: ['join'] }, { rights: ['dht'] }],
+    ['waypost/mesh', { rooms: [], rights: ['dht'] }, { rights: ['join'] }],
+  ])('the room %s admits %j but not %j', async (room, allowed, refused) => {
+    expect((await asUser(allowed, room)).outcome).toBe(200)
+    expect((await asUser(refused, room)).outcome).toBe('403 not-allowed')
+  })
+
+  it("a token must cover a route's scope", async () => {
+    const rule = { scope: async () => 'waypost/document:abc' }
+    expect((await asUser({ documents: ['abc'] }, '', rule)).outcome).toBe(200)
+    expect((await asUser({ documents: [] }, '', rule)).outcome).toBe('403 not-allowed')
+  })
+
+  it("a request's token is verified only once", async () => {
+    const variables = { signed: { userId: 'verified earlier' } }
+    expect((await asUser({}, '', {}, { variables })).userId).toBe('verified earlier')
+  })
+
+  it('an expired token has its own code, so that the client fetches a new one', async () => {
+    expect((await asUser({ expiresAt: new Date(0) })).outcome).toBe('403 token-expired')
+  })
+
+  it('a token that is empty, too long or not base64url counts as missing', () => {
+    const longest = 'x'.repeat(TOKEN_LENGTH_MAX)
+    expect(splitCredentials(`pass.${toBase64url(utf8(longest))}`)).toEqual({ pass: 'pass', token: longest })
+    for (const suffix of ['', '.', '.!', `.${toBase64url(utf8(`${longest}x`))}`])
+      expect(splitCredentials(`pass${suffix}`)).toEqual({ pass: 'pass' })
+  })
+
+  const withHook = (decision: unknown, access: Access = {}, env: object = CLOSED) =>
+    asUser(access, 'lobby', {}, { env, variables: { authorize: () => decision as Access } })
+
+  it('the hook sees the request and the verified token, and its lease is short', async () => {
+    const authorize = vi.fn(() => ({}))
+    const { lease } = await asUser({ userId: 'ada' }, 'lobby', {}, { variables: { authorize } })
+    const question = { peer: peerIdText(ada), network: 'default', room: 'lobby', access: { userId: 'ada' } }
+    expect(authorize.mock.calls).toMatchObject([[{ ...question, token: expect.any(String) }]])
+    expect(lease?.lifetimeMs).toBe(60_000)
+  })
+
+  it('the hook can refuse or restrict a user, but an undefined field does not lift a restriction', async () => {
+    expect((await withHook({}, { rooms: [] }, {})).outcome).toBe(200)
+    expect((await withHook(false)).error?.message).toBe('the application refused this user')
+    expect((await withHook({ room: [] })).error?.message).toContain('authorize(): unknown field')
+    expect((await withHook({ rooms: [] })).outcome).toBe('403 not-allowed')
+    expect((await withHook({ rooms: undefined }, { rooms: [] })).outcome).toBe('403 not-allowed')
+    expect((await withHook({}, { expiresAt: new Date(0) })).outcome).toBe('403 token-expired')
+    const revoked = await withHook({ userId: 'ada' }, {}, { TOKENS_REVOKED: 'ada' })
+    expect(revoked.error?.message).toBe('the user was revoked')
+  })
+
+  it("a renewal passes the caller's new lease to the socket's object", async () => {
+    const renewLease = vi.fn(async () => {})
+    const socket = { access: {}, path: {}, query: {} }
+    const route = leaseRoute(socket, () => ({ renewLease }))
+    expect(await outcomeOf({}, { route, bearer: await passFor(ada) })).toBe(204)
+    expect(renewLease).not.toHaveBeenCalled()
+    const { lease } = await asUser({}, '', {}, { route, url: '/?lease=id' })
+    expect(renewLease.mock.calls).toEqual([['id', lease]])
+    expect((await asUser({}, '', {}, { route: leaseRoute(socket, () => undefined) })).outcome).toBe(204)
+    expect(route).toMatchObject({
+      access: {},
+      priority: 'high',
+      query: { lease: {} },
+      responses: { 204: {} },
+    })
+  })
+})
+
+describe("a route for another library's clients", () => {
+  const rule = { compatRoom: () => 'lobby' }
+  const withToken = async (access: Access) => ({
+    env: CLOSED,
+    url: `/?token=${await createToken(TOKEN_SECRET, access)}`,
+  })
+
+  it('admits everyone on an open edge, and identifies them by their address', async () => {
+    const from = async (address: string) =>
+      (await call(rule, { headers: { 'CF-Connecting-IP': address } })).compat
+    const [one, other] = [await from('192.0.2.1'), await from('192.0.2.2')]
+    expect(one).toMatchObject({ access: undefined, client: { untilMs: undefined, peer: one.client.address } })
+    expect(one.client.peer).not.toBe(other.client.peer)
+    expect((await call(rule)).compat.client.peer).toBeUndefined()
+  })
+
+  it('needs a token that allows sending in the room', async () => {
+    expect((await call(rule, { env: CLOSED })).error?.message).toContain('add ?token=')
+    expect(
+      await outcomeOf(
+        rule,
+        await withToken({ networks: ['default'], rooms: ['lobby'], rights: ['join', 'send'] }),
+      ),
+    ).toBe(200)
+    const refused: Access[] = [
+      { rooms: [] },
+      { readOnly: ['lobby'] },
+      { rights: ['join'] },
+      { rights: ['send'] },
+    ]
+    for (const access of refused)
+      expect(await outcomeOf(rule, await withToken(access))).toBe('403 not-allowed')
+  })
+
+  it('asks the hook, unless the token is too long', async () => {
+    const variables = { authorize: vi.fn(() => ({})) }
+    const url = `/?token=${'x'.repeat(TOKEN_LENGTH_MAX)}`
+    expect(await outcomeOf(rule, { variables })).toBe(200)
+    expect(await outcomeOf(rule, { variables, url })).toBe(200)
+    expect(await outcomeOf(rule, { variables, url: `${url}x` })).toBe('403 not-allowed')
+    expect(variables.authorize.mock.calls).toMatchObject([[{ peer: '' }], [{ peer: '' }]])
+  })
+
+  it('ends a socket when its token expires, or after an hour', async () => {
+    const startS = Math.floor(Date.now() / 1_000)
+    const secondsOf = async (lifetimeS: number) => {
+      const { compat } = await call(
+        rule,
+        await withToken({ expiresAt: new Date((startS + lifetimeS) * 1_000) }),
+      )
+      return (compat.client.untilMs ?? 0) / 1_000 - startS
+    }
+    expect(await secondsOf(600)).toBe(600)
+    expect(Math.floor((await secondsOf(86_400)) / 3_600)).toBe(1)
+  })
+
+  it('applies the blacklist and the rate limit to the user', async () => {
+    const userId = crypto.randomUUID()
+    const admit = vi.fn(async (_c: unknown, _peer: Uint8Array) => [403, 'blacklisted', ''] as const)
+    const env = { ...CLOSED, RATE_LIMIT_LOCAL: 'on', RATE_PEER_PER_SECOND: 1 }
+    const how = {
+      ...(await withToken({ userId })),
+      env,
+      variables: { features: [{ name: 'blacklist', admit }] },
+    }
+    expect(await outcomeOf(rule, how)).toBe('403 blacklisted')
+    expect(admit.mock.calls[0]?.[1]).toEqual(await hash.sha256(utf8(`waypost/1 compat user ${userId}`)))
+    expect(await firstRateLimit(rule, how)).toMatchObject({ retryAfterMs: expect.any(Number) })
+  })
+})

@@ -1,0 +1,144 @@
+// Tests how the Worker verifies tokens and caches the public keys at TOKEN_JWKS_URL. It runs in Node, with a fake clock and a fake `fetch`.
+
+import { exportJWK, generateKeyPair, type JWTPayload, SignJWT } from 'jose'
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { EXPIRED } from '../../../protocol/core/access/access.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { verifyToken } from '../../../workers/core/access/token.ts'
+import { Unavailable } from '../../../workers/core/refusal.ts'
+import { settings } from '../../../workers/core/settings/settings.ts'
+import { TEST_SECRET } from '../../support/passes.ts'
+
+const TOKEN_SECRET = 's'.repeat(32)
+const exp = 4e9
+const ACCEPTED = { expiresAt: new Date(exp * 1_000) }
+const INVALID = expect.stringContaining('it must be a JWT')
+const OTHER_AUDIENCE = expect.stringContaining('another audience')
+
+const verify = async (token: Promise<string> | string | undefined, raw: object = { TOKEN_SECRET }) =>
+  verifyToken(await token, settings({ PASS_SECRET: TEST_SECRET, ...raw }))
+const signed = (payload: JWTPayload, secret = TOKEN_SECRET, alg = 'HS256') =>
+  new SignJWT({ exp, ...payload }).setProtectedHeader({ alg }).sign(utf8(secret))
+
+describe('a token that is signed with TOKEN_SECRET', () => {
+  it('grants the access that it describes', async () => {
+    const lists = { networks: ['n'], rooms: ['r'], documents: ['d'], readOnly: ['o'], rights: ['join'] }
+    const fields = { ...lists, loginId: 'login', claims: { a: 1 }, mayReplaceIdentity: false }
+    const access = await verify(signed({ ...fields, sub: 'ada', iat: 1.5, unknown: 1 }))
+    expect(access).toEqual({ ...fields, ...ACCEPTED, userId: 'ada', issuedAt: new Date(1_500) })
+  })
+
+  it('is refused if it is missing, forged, expired or malformed', async () => {
+    expect(await verify(undefined)).toContain('needs a token')
+    expect(await verify('a.b.c')).toEqual(INVALID)
+    expect(await verify(signed({}, 'x'.repeat(32)))).toEqual(INVALID)
+    expect(await verify(signed({}, TOKEN_SECRET, 'HS512'))).toEqual(INVALID)
+    expect(await verify(signed({ exp: 1 }))).toBe(EXPIRED.token)
+    expect(await verify(signed({ exp: undefined as never }))).toBe('the token needs a valid `exp`')
+    expect(await verify(signed({ rooms: 'a' }))).toBe('invalid token: rooms must be a list of strings')
+  })
+
+  it("needs no audience, but must not have another application's", async () => {
+    const raw = { TOKEN_SECRET, TOKEN_AUDIENCE: 'ours' }
+    const payloads = [{}, { aud: 'waypost' }, { aud: 'ours' }, { aud: ['theirs', 'ours'] }]
+    for (const payload of payloads) expect(await verify(signed(payload), raw)).toEqual(ACCEPTED)
+    expect(await verify(signed({ aud: 'theirs' }), raw)).toEqual(OTHER_AUDIENCE)
+  })
+
+  it('can be revoked by its user or by its own id', async () => {
+    for (const payload of [{ sub: 'gone' }, { jti: 'gone' }])
+      expect(await verify(signed(payload), { TOKEN_SECRET, TOKENS_REVOKED: 'gone' })).toBe(
+        'the token was revoked',
+      )
+  })
+})
+
+async function signer(alg: string, kid = alg) {
+  const { publicKey, privateKey } = await generateKeyPair(alg)
+  const sign = (payload: JWTPayload = { aud: 'waypost' }) =>
+    new SignJWT({ exp, ...payload }).setProtectedHeader({ alg, kid }).sign(privateKey)
+  return { jwk: { ...(await exportJWK(publicKey)), kid }, sign }
+}
+const [first, second] = [await signer('ES256', 'first'), await signer('ES256', 'second')]
+
+describe('a token that is signed with a key at TOKEN_JWKS_URL', () => {
+  let nowMs: number
+  let published: object[] | 'down'
+  let raw: { readonly TOKEN_JWKS_URL: string }
+  const download = vi.fn<typeof fetch>()
+
+  beforeEach(() => {
+    nowMs = 2e12
+    published = [first.jwk]
+    raw = { TOKEN_JWKS_URL: `https://login.example/${crypto.randomUUID()}` }
+    download.mockReset()
+    download.mockImplementation(async () =>
+      published === 'down' ? new Response('down', { status: 503 }) : Response.json({ keys: published }),
+    )
+    vi.spyOn(Date, 'now').mockImplementation(() => nowMs)
+    vi.spyOn(globalThis, 'fetch').mockImplementation(download)
+  })
+  afterEach(() => void vi.restoreAllMocks())
+
+  it.each(['ES256', 'EdDSA', 'Ed25519'])(
+    'is accepted with %s, if it names this edge as its audience',
+    async (alg) => {
+      const { jwk, sign } = await signer(alg)
+      published = [jwk]
+      expect(await verify(sign(), raw)).toEqual(ACCEPTED)
+      expect(await verify(sign({}), raw)).toEqual(OTHER_AUDIENCE)
+      expect(download.mock.calls).toEqual([
+        [raw.TOKEN_JWKS_URL, { redirect: 'manual', signal: expect.anything() }],
+      ])
+    },
+  )
+
+  it('is refused by an edge that has only a secret, and the reverse', async () => {
+    expect(await verify(first.sign())).toEqual(INVALID)
+    expect(await verify(signed({}), raw)).toEqual(INVALID)
+    expect(download).not.toHaveBeenCalled()
+  })
+
+  it('stays valid for a minute after its key is removed', async () => {
+    await verify(first.sign(), raw)
+    published = [second.jwk]
+    nowMs += 60_000
+    expect(await verify(first.sign(), raw)).toEqual(ACCEPTED)
+    nowMs += 1
+    expect(await verify(first.sign(), raw)).toEqual(INVALID)
+  })
+
+  it('causes a download if its key is unknown, but at most one in five seconds', async () => {
+    await verify(first.sign(), raw)
+    published = [first.jwk, second.jwk]
+    nowMs += 4_999
+    await expect(verify(second.sign(), raw)).rejects.toThrow(Unavailable)
+    nowMs += 1
+    expect(await verify(second.sign(), raw)).toEqual(ACCEPTED)
+    expect(download).toHaveBeenCalledTimes(2)
+  })
+
+  it('stays valid for an hour while downloads fail', async () => {
+    await verify(first.sign(), raw)
+    published = 'down'
+    nowMs += 3_600_000
+    await expect(verify(second.sign(), raw)).rejects.toThrow(Unavailable)
+    expect(await verify(first.sign(), raw)).toEqual(ACCEPTED)
+    nowMs += 1
+    await expect(verify(first.sign(), raw)).rejects.toThrow(Unavailable)
+  })
+
+  it('waits for a download that another request has started', async () => {
+    const [started, response] = [Promise.withResolvers<void>(), Promise.withResolvers<Response>()]
+    download.mockImplementation(() => {
+      started.resolve()
+      return response.promise
+    })
+    const [known, unknown] = [await first.sign(), await second.sign()]
+    const results = Promise.all([known, known, unknown].map((token) => verify(token, raw)))
+    await Promise.race([started.promise, results])
+    setTimeout(() => response.resolve(Response.json({ keys: published })), 5)
+    expect(await results).toEqual([ACCEPTED, ACCEPTED, INVALID])
+    expect(download).toHaveBeenCalledTimes(1)
+  })
+})

@@ -1,0 +1,130 @@
+// Tests the terms on which the edge issues a pass: free passes, a raised difficulty, sockets and vouchers. It also tests its secrets.
+
+import { describe, expect, it, vi } from 'vitest'
+import { checkChallenge, makeChallenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
+import { keyRing } from '../../../protocol/core/admission/keys.ts'
+import {
+  PROOF_OF_WORK_BITS_MAX,
+  PROOF_OF_WORK_BYTES,
+  SCOPE,
+} from '../../../protocol/core/admission/limits.ts'
+import { mintPass } from '../../../protocol/core/admission/pass.ts'
+import {
+  CHALLENGE_TRIES_MAX,
+  decidePass,
+  PASS_REQUEST_BYTES,
+  type PassTerms,
+} from '../../../protocol/core/admission/pass-issuer.ts'
+import { encodePassRequest, makeClientChallenge } from '../../../protocol/core/admission/pass-request.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { bidForPass } from '../../support/passes.ts'
+import { random } from '../crypto/suites.ts'
+import { counting, deskWith, hash, keysOf, NETWORK, NOW_MS, ORIGIN, requestOf, signatures } from './edge.ts'
+
+const keys = await keysOf(1)
+const [key, otherKey] = [
+  await signatures.signingKey(counting(32)),
+  await signatures.signingKey(counting(32, 1)),
+]
+const { audience, binding } = await bidForPass(hash, ORIGIN, NETWORK, key.publicKey)
+const NO_WORK = new Uint8Array(PROOF_OF_WORK_BYTES)
+
+/** Returns a function that submits requests to one new edge, and resolves to `issued` or to the refusal. */
+async function edge() {
+  const issuer = await deskWith(keys)
+  return async (body: Uint8Array, terms: Partial<PassTerms> = {}) => {
+    const all = { origin: ORIGIN, network: NETWORK, takeFree: () => true, ...terms }
+    const result = await decidePass(issuer, body, all, NOW_MS)
+    return typeof result === 'string' ? result : 'issued'
+  }
+}
+
+describe("a client's own challenge", () => {
+  const challenge = makeClientChallenge(NOW_MS, random)
+  const check = (laterMs: number, scope: (typeof SCOPE)[keyof typeof SCOPE] = SCOPE.pass) =>
+    checkChallenge(hash, { current: keys }, challenge.bytes, { scope, resource: audience }, NOW_MS + laterMs)
+
+  it('is valid for a minute either way, and only for a pass', async () => {
+    for (const laterMs of [-60_000, 60_000]) expect(await check(laterMs)).toEqual(challenge)
+    for (const laterMs of [-60_001, 60_001]) expect(await check(laterMs)).toBe('expired')
+    expect(await check(0, SCOPE.voucher)).toBe('foreign')
+  })
+
+  it("needs one of the address's free passes, which a spent request does not use up", async () => {
+    const [submit, socket] = [await edge(), random(8)]
+    const request = await encodePassRequest(challenge, audience, NO_WORK, key, socket)
+    const takeFree = vi.fn(() => true)
+    expect(await submit(request, { socket, takeFree: () => false })).toBe('expired')
+    expect(await submit(request, { socket, takeFree })).toBe('issued')
+    expect(await submit(request, { socket, takeFree })).toBe('spent')
+    expect(takeFree).toHaveBeenCalledTimes(1)
+  })
+})
+
+it('a challenge expires when the edge raises the difficulty, and a request needs a challenge', async () => {
+  const [submit, request] = [await edge(), await requestOf({ keys, key, bits: 2 })]
+  expect([await submit(request, { bitsMin: 3 }), await submit(request, { bitsMin: 2 })]).toEqual([
+    'expired',
+    'issued',
+  ])
+  expect(await submit(new Uint8Array(PASS_REQUEST_BYTES))).toBe('malformed')
+})
+
+it('a challenge can have any whole number of bits up to the maximum', async () => {
+  const make = (bits: number) =>
+    makeChallenge(hash, keys, { scope: SCOPE.pass, resource: audience }, bits, NOW_MS, random)
+  expect(readChallenge(await make(PROOF_OF_WORK_BITS_MAX))?.bits).toBe(PROOF_OF_WORK_BITS_MAX)
+  for (const bits of [-1, 0.5]) await expect(make(bits)).rejects.toThrow('a challenge can require')
+})
+
+describe('a voucher', () => {
+  const voucherRequest = async (signer = key) => {
+    const bytes = await makeChallenge(
+      hash,
+      keys,
+      { scope: SCOPE.voucher, resource: binding },
+      0,
+      NOW_MS,
+      random,
+    )
+    return encodePassRequest(readChallenge(bytes)!, audience, NO_WORK, signer)
+  }
+
+  it('needs neither work nor a free pass, but is valid only for its peer', async () => {
+    const submit = await edge()
+    expect(await submit(await voucherRequest(), { bitsMin: 8, takeFree: () => false })).toBe('issued')
+    expect(await submit(await voucherRequest(otherKey))).toBe('foreign')
+  })
+
+  it('is used up by its owner, but not by somebody who has only seen it', async () => {
+    const [submit, request] = [await edge(), await voucherRequest()]
+    const forged = request.with(-100, ~request.at(-100)!)
+    for (let i = 0; i < CHALLENGE_TRIES_MAX; i++)
+      expect(await submit(forged, { address: 'eve' })).toBe('wrong-signature')
+    expect(await submit(forged, { address: 'eve' })).toBe('spent')
+    const addresses = Array.from({ length: CHALLENGE_TRIES_MAX + 1 }, (_, i) => `address ${i}`)
+    const results = await Promise.all(addresses.map((address) => submit(request, { address })))
+    expect(results.filter((result) => result !== 'issued')).toEqual(['spent'])
+  })
+})
+
+it('a pass needs a whole peer id as its subject', async () => {
+  await expect(mintPass(hash, keys, NETWORK, { subject: random(31), expiresAtMs: NOW_MS })).rejects.toThrow(
+    '32 bytes',
+  )
+})
+
+it('the key ring needs a valid secret, and may have a previous one', async () => {
+  const [PASS_SECRET, previous] = [1, 2].map((fill) => toBase64url(new Uint8Array(32).fill(fill))) as [
+    string,
+    string,
+  ]
+  const ring = await keyRing(hash, { PASS_SECRET, PASS_SECRET_PREVIOUS: previous })
+  expect([ring.current.pass, ring.previous?.pass]).toEqual([keys.pass, (await keysOf(2)).pass])
+  for (const none of [{}, { PASS_SECRET_PREVIOUS: '' }])
+    expect((await keyRing(hash, { PASS_SECRET, ...none })).previous).toBeUndefined()
+  await expect(keyRing(hash, {})).rejects.toThrow('PASS_SECRET is not set')
+  await expect(keyRing(hash, { PASS_SECRET, PASS_SECRET_PREVIOUS: 'short' })).rejects.toThrow(
+    'PASS_SECRET_PREVIOUS must be',
+  )
+})

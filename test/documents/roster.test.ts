@@ -1,0 +1,302 @@
+// Tests the rules of a document's roster one by one, without cryptography. Each member's id and keys are filled with its number.
+
+import { describe, expect, it } from 'vitest'
+import { concat, WireError, Writer } from '../../protocol/core/base/bytes.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { SIZES } from '../../protocol/core/crypto/suite.ts'
+import {
+  type DocumentRole,
+  type EntryKind,
+  encodeMemberRecord,
+  type LogEntry,
+  ROLES,
+  ZERO_HASH,
+} from '../../protocol/documents/entry.ts'
+import { DOCUMENT_MEMBERS_MAX } from '../../protocol/documents/limits.ts'
+import {
+  DocumentRoster,
+  KEY_ENVELOPE_BYTES,
+  REPLACEMENTS_MAX,
+  type RosterSlot,
+} from '../../protocol/documents/roster.ts'
+
+const idOf = (member: number) => new Writer().u16(member).bytes(new Uint8Array(30)).done()
+const [signingKey, sealingKey] = [
+  new Uint8Array(SIZES.signaturePublicKey),
+  new Uint8Array(SIZES.kemPublicKey),
+]
+const record = (member: number, access = member) =>
+  encodeMemberRecord({ id: idOf(member), signingKey, sealingKey, accessHash: idOf(access) })
+const roleByte = (role: DocumentRole) => Uint8Array.of(ROLES.indexOf(role))
+const ENVELOPE = new Uint8Array(KEY_ENVELOPE_BYTES)
+const PROOF = new Uint8Array(SIZES.signature)
+const PREVIOUS_KEY = new Uint8Array(SIZES.nonce + SIZES.aeadKey + SIZES.tag)
+
+type Draft = readonly [kind: EntryKind, ...body: Uint8Array[]]
+
+const create = (role: DocumentRole): Draft => ['create', roleByte(role), record(0), ZERO_HASH]
+const add = (member: number, role: DocumentRole): Draft => ['add', roleByte(role), record(member), ENVELOPE]
+const invite = (member: number, role: DocumentRole): Draft => [
+  'invite',
+  roleByte(role),
+  record(member),
+  Uint8Array.of(0, 0, 0, 9),
+  ENVELOPE,
+]
+const join = (member: number): Draft => ['join', record(member), ENVELOPE, PROOF]
+const replace = (member: number): Draft => ['replace', record(member), ENVELOPE, PROOF]
+const LEAVE: Draft = ['leave']
+
+class Roster extends DocumentRoster {
+  entry(signer: number, [kind, ...body]: Draft, version = this.version): LogEntry {
+    const fields = { kind, schema: 0, version, signer, previous: this.hashAt(version), body: concat(body) }
+    return { ...fields, content: NO_BYTES, signature: NO_BYTES, hash: idOf(1_000 + version) }
+  }
+
+  accepts(signer: number, draft: Draft): boolean {
+    return this.check(this.entry(signer, draft)) !== undefined
+  }
+
+  append(signer: number, draft: Draft): this {
+    const entry = this.entry(signer, draft)
+    const change = this.check(entry)
+    if (change === undefined) throw new Error(`the roster refused this ${entry.kind} entry`)
+    this.apply(entry, change)
+    return this
+  }
+
+  removal(slots: readonly number[], retained: readonly Uint8Array[] = []): Draft {
+    const writer = new Writer().u16(slots.length)
+    for (const slot of slots) writer.u16(slot)
+    const envelopes = this.active.filter(({ number }) => !slots.includes(number)).map(() => ENVELOPE)
+    return ['remove', writer.u16(retained.length).done(), ...retained, PREVIOUS_KEY, ...envelopes]
+  }
+
+  rotate(...removed: number[]): this {
+    return this.append(0, this.removal(removed))
+  }
+}
+
+const [ADMIN, WRITER, READER, INVITATION] = [0, 1, 2, 3]
+/** Returns a roster at version 4, whose members have the same numbers as their slots. */
+const team = () =>
+  new Roster()
+    .append(ADMIN, create('admin'))
+    .append(ADMIN, add(WRITER, 'write'))
+    .append(ADMIN, add(READER, 'read'))
+    .append(ADMIN, invite(INVITATION, 'write'))
+const numbers = (slots: readonly RosterSlot[]) => slots.map(({ number }) => number)
+
+describe('who may change the roster', () => {
+  const drafts = (roster: Roster): Draft[] => [
+    create('admin'),
+    invite(9, 'read'),
+    add(9, 'read'),
+    roster.removal([INVITATION]),
+    join(9),
+    replace(9),
+    LEAVE,
+    ['edit'],
+  ]
+  const allowed = (roster: Roster, signer: number) =>
+    drafts(roster).flatMap((draft) => (roster.accepts(signer, draft) ? [draft[0]] : []))
+
+  it.each([
+    ['an admin', ADMIN, ['invite', 'add', 'remove', 'replace', 'leave']],
+    ['a writer', WRITER, ['replace', 'leave']],
+    ['a reader', READER, ['replace', 'leave']],
+    ['an invitation', INVITATION, ['join']],
+    ['a stranger', 4, []],
+  ])('%s', (_, signer, kinds) => {
+    expect(allowed(team(), signer)).toEqual(kinds)
+  })
+
+  it('an empty roster can only be created, and that of a password-protected document never changes', () => {
+    expect(allowed(new Roster(), 0)).toEqual(['create'])
+    expect(allowed(new Roster().append(0, create('write')), 0)).toEqual([])
+  })
+
+  it('an entry must follow the last one, and have no trailing bytes', () => {
+    const roster = team()
+    const entry = roster.entry(WRITER, LEAVE)
+    expect(roster.check({ ...entry, version: 3 })).toBeUndefined()
+    expect(roster.check({ ...entry, previous: roster.hashAt(3) })).toBeUndefined()
+    expect(() => roster.check({ ...entry, body: ZERO_HASH })).toThrow(WireError)
+    expect([0, 1, 4].map((version) => roster.hashAt(version))).toEqual([ZERO_HASH, idOf(1_000), idOf(1_003)])
+  })
+
+  it("a new member cannot copy another member's access hash", () => {
+    expect(team().accepts(INVITATION, ['join', record(9, READER), ENVELOPE, PROOF])).toBe(false)
+  })
+})
+
+describe('invitations and additions', () => {
+  it("a join uses up the invitation and takes the invitation's role", () => {
+    const roster = team()
+    expect(roster.slots[INVITATION]?.invitation).toEqual({ by: ADMIN, atSeconds: 9 })
+    expect(numbers(roster.members)).toEqual([0, 1, 2])
+    roster.append(INVITATION, join(9))
+    expect(numbers(roster.active)).toEqual([0, 1, 2, 4])
+    const envelope = { epoch: 0, previous: roster.hashAt(4), bytes: ENVELOPE }
+    expect(roster.find(idOf(9))).toMatchObject({ role: 'write', since: 5, envelope })
+    expect(roster.accepts(INVITATION, join(10))).toBe(false)
+  })
+
+  it('a member can join again only for a higher role', () => {
+    expect([ADMIN, WRITER].map((member) => team().accepts(INVITATION, join(member)))).toEqual([false, false])
+    expect(numbers(team().append(INVITATION, join(READER)).active)).toEqual([0, 1, 4])
+  })
+
+  it('an admin cannot invite a member, change its own role, or add an invitation as a member', () => {
+    for (const draft of [invite(READER, 'write'), add(ADMIN, 'read'), add(INVITATION, 'read')])
+      expect(team().accepts(ADMIN, draft)).toBe(false)
+  })
+
+  it.each(ROLES)(
+    'giving a writer the role %s ends its slot, and needs new keys only if it is a demotion',
+    (role) => {
+      const roster = team().append(ADMIN, add(WRITER, role))
+      expect(numbers(roster.members)).toEqual([0, 2, 4])
+      expect(roster.slots[4]).toMatchObject({ role, isAdded: true })
+      expect(roster.needsNewKeys).toBe(role === 'read')
+    },
+  )
+
+  /** Appends slots directly, because thousands of entries would take too long. */
+  const padded = (length: number, until: number) => {
+    const roster = team()
+    const filler = { ...(roster.slots[READER] as RosterSlot), id: idOf(99), accessHash: idOf(99), until }
+    while (roster.slots.length < length) roster.slots.push(filler)
+    const drafts = [invite(9, 'read'), add(9, 'read'), add(WRITER, 'read'), replace(9)]
+    return drafts.map((draft) => roster.accepts(ADMIN, draft))
+  }
+
+  it('a full document takes no new members, but its members can still change', () => {
+    expect(padded(DOCUMENT_MEMBERS_MAX - 1, Infinity)).toEqual([true, true, true, true])
+    expect(padded(DOCUMENT_MEMBERS_MAX, Infinity)).toEqual([false, false, true, true])
+  })
+
+  it('a roster has at most 20,000 slots over its lifetime', () => {
+    expect(padded(19_999, 0)).toEqual([true, true, true, true])
+    expect(padded(20_000, 0)).toEqual([false, false, false, false])
+  })
+})
+
+describe('replacing a key', () => {
+  it("moves the member's role to a key that is not in use", () => {
+    const roster = team().append(WRITER, replace(9))
+    expect(roster.successorOf(roster.slots[WRITER])).toMatchObject({ number: 4, role: 'write', id: idOf(9) })
+    expect([roster.slots[READER], undefined].map((slot) => roster.successorOf(slot))).toEqual([
+      undefined,
+      undefined,
+    ])
+    expect(numbers(roster.members)).toEqual([0, 2, 4])
+    expect(roster.accepts(READER, replace(9))).toBe(false)
+  })
+
+  it.each([ADMIN, WRITER])('is limited for everyone but admins (slot %i)', (first) => {
+    const roster = team().append(first, replace(4))
+    for (let slot = 4; slot < 3 + REPLACEMENTS_MAX; slot++) roster.append(slot, replace(slot + 1))
+    expect(roster.accepts(3 + REPLACEMENTS_MAX, replace(99))).toBe(first === ADMIN)
+  })
+
+  it('does not hide a member from an admin who knows only its first key', () => {
+    const roster = team().append(WRITER, replace(4)).append(4, replace(5)).append(READER, replace(6))
+    roster.append(ADMIN, add(WRITER, 'read'))
+    const followed = [ADMIN, WRITER, READER, 99].map((member) => numbers(roster.follow(idOf(member))))
+    expect(followed).toEqual([[0], [5, 7], [6], []])
+  })
+})
+
+describe('removals', () => {
+  it('start an epoch, with an envelope for everyone who stays', () => {
+    const roster = team().rotate(WRITER)
+    expect(roster.epochs).toEqual([{ since: 0 }, { since: 5, previousKey: PREVIOUS_KEY }])
+    expect([roster.epoch, ...[0, 4, 5, 6].map((version) => roster.epochAt(version))]).toEqual([1, 0, 0, 1, 1])
+    expect(roster.slots.map(({ envelope }) => envelope?.epoch)).toEqual([1, 0, 1, 1])
+    expect(roster.slots[READER]?.envelope?.previous).toEqual(roster.hashAt(4))
+    expect(numbers(roster.active)).toEqual([0, 2, 3])
+  })
+
+  it('cannot remove their signer, or nobody without a reason', () => {
+    const roster = team()
+    for (const slots of [[ADMIN], []]) expect(roster.accepts(ADMIN, roster.removal(slots))).toBe(false)
+  })
+
+  it.each([
+    ['leave', LEAVE],
+    ['replace', replace(9)],
+  ])('must rotate the keys once after a %s entry', (_, draft) => {
+    const roster = team().rotate(READER).rotate(INVITATION).append(WRITER, draft)
+    expect(roster.needsNewKeys).toBe(true)
+    expect(roster.rotate().needsNewKeys).toBe(false)
+  })
+
+  it("make a member's entries void, unless the admin retains them", () => {
+    const roster = team().rotate(INVITATION).append(READER, LEAVE)
+    const isVoid = (signer: number, hash = ZERO_HASH) => roster.isVoid({ signer, hash })
+    expect(isVoid(READER)).toBe(false)
+    roster.append(ADMIN, roster.removal([WRITER], [idOf(7)]))
+    expect([ADMIN, WRITER, READER, 99].map((signer) => isVoid(signer))).toEqual([false, true, true, false])
+    expect(isVoid(WRITER, idOf(7))).toBe(false)
+  })
+})
+
+describe('edits and votes', () => {
+  it('writers and admins may edit, and all members may vote', () => {
+    const roster = team()
+    const signers = (kind: EntryKind) =>
+      [0, 1, 2, 3, 4].filter((slot) => roster.allows(roster.entry(slot, [kind])))
+    const kinds = ['edit', 'largeEdit', 'vote', 'leave'] as const
+    expect(kinds.map(signers)).toEqual([[0, 1], [0, 1], [0, 1, 2], []])
+  })
+
+  it('an entry counts only at a version that exists and includes its signer', () => {
+    const roster = team().rotate(WRITER)
+    const versions = (slot: number) =>
+      [0, 1, 2, 3, 4, 5, 6].filter((at) => roster.allows(roster.entry(slot, ['edit'], at)))
+    expect(versions(WRITER)).toEqual([2, 3, 4])
+    expect(versions(ADMIN)).toEqual([1, 2, 3, 4, 5])
+  })
+
+  it('a checkpoint needs an admin, or a writer and another member, or the only slot', () => {
+    const roster = team().append(ADMIN, add(4, 'read'))
+    const confirm = (slots: number[], of = roster) =>
+      of.confirms(of.entry(slots[0]!, ['vote']), of.entry(slots[1]!, ['vote']))
+    for (const slots of [
+      [ADMIN, ADMIN],
+      [WRITER, READER],
+      [READER, WRITER],
+    ])
+      expect(confirm(slots)).toBe(true)
+    for (const slots of [
+      [WRITER, WRITER],
+      [READER, 4],
+      [WRITER, INVITATION],
+    ])
+      expect(confirm(slots)).toBe(false)
+    expect(confirm([0, 0], new Roster().append(0, create('write')))).toBe(true)
+  })
+
+  it('both must be votes, for the same checkpoint and at the same version', () => {
+    const roster = team()
+    const vote = roster.entry(ADMIN, ['vote'])
+    for (const change of [{ kind: 'edit' as const }, { version: 3 }, { body: ZERO_HASH }])
+      expect(roster.confirms(vote, { ...vote, ...change })).toBe(false)
+  })
+})
+
+describe('rewinding', () => {
+  it('undoes the later entries, and no others', () => {
+    const earlier = () => team().append(READER, LEAVE).append(ADMIN, add(WRITER, 'admin'))
+    const roster = earlier().append(INVITATION, join(9))
+    expect([roster.rewind(6), roster.rewind(6)]).toEqual([true, false])
+    expect(roster).toEqual(earlier())
+  })
+
+  it('stops at the creation or at the last removal', () => {
+    const rosters = [team(), team().rotate(READER).rotate(WRITER).append(INVITATION, join(9))]
+    for (const roster of rosters) roster.rewind(0)
+    expect(rosters.map(({ version }) => version)).toEqual([1, 6])
+  })
+})

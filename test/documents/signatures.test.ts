@@ -1,0 +1,124 @@
+// Tests which entries of a document count as signed, with the real algorithms.
+
+import { expect, it } from 'vitest'
+import { concat } from '../../protocol/core/base/bytes.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { SIZES } from '../../protocol/core/crypto/suite.ts'
+import { type MemberKeys, memberKeys, memberRecord } from '../../protocol/documents/crypto/keys.ts'
+import { documentId, EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
+import {
+  type EntryKind,
+  encodeLogEntry,
+  encodeMemberRecord,
+  LOG_START,
+  type LogEntry,
+  type MemberRecord,
+  ZERO_HASH,
+} from '../../protocol/documents/entry.ts'
+import { DocumentRoster, KEY_ENVELOPE_BYTES } from '../../protocol/documents/roster.ts'
+import { suiteOf } from '../core/crypto/suites.ts'
+
+const suite = await suiteOf('native')
+const member = async () => {
+  const keys = await memberKeys(suite, suite.random(32))
+  return { ...keys, record: await memberRecord(suite, keys) }
+}
+const [ada, bob, eve] = [await member(), await member(), await member()]
+const SALT = suite.random(32)
+const ENVELOPE = new Uint8Array(KEY_ENVELOPE_BYTES)
+const [READ, WRITE, ADMIN] = [Uint8Array.of(0), Uint8Array.of(1), Uint8Array.of(2)]
+const id = await documentId(suite.hash, ada.id, SALT)
+
+function document(documentId = id) {
+  const roster = new DocumentRoster()
+  const signatures = new EntrySignatures(suite, documentId, roster)
+  const sign = (
+    { key }: MemberKeys,
+    signer: number,
+    kind: EntryKind,
+    body: Uint8Array[] = [],
+    previous?: Uint8Array,
+  ) => {
+    const { version } = roster
+    const fields = { kind, schema: 0, version, signer, body: concat(body) }
+    return signatures.sign(key, { ...fields, previous: previous ?? roster.hashAt(version) })
+  }
+  const accepts = async (entry: LogEntry) => (await signatures.verifyChange(entry)) !== undefined
+  const append = async (entry: LogEntry) => roster.apply(entry, (await signatures.verifyChange(entry))!)
+  return { signatures, sign, accepts, append }
+}
+
+const creation = (record: MemberRecord, salt = SALT) => [ADMIN, encodeMemberRecord(record), salt]
+const addition = (role: Uint8Array, record: MemberRecord) => [role, encodeMemberRecord(record), ENVELOPE]
+
+/** Ada is the admin in slot 0, Bob is a writer in slot 1, and Eve is a reader in slot 2. */
+const team = document()
+await team.append(await team.sign(ada, 0, 'create', creation(ada.record)))
+await team.append(await team.sign(ada, 0, 'add', addition(WRITE, bob.record)))
+await team.append(await team.sign(ada, 0, 'add', addition(READ, eve.record)))
+const newcomer = await member()
+
+it("accepts a creation only from the peer and with the salt that the document's id names", async () => {
+  const { sign, accepts } = document()
+  expect(await accepts(await sign(ada, 0, 'create', creation(ada.record)))).toBe(true)
+  expect(await accepts(await sign(eve, 0, 'create', creation(ada.record)))).toBe(false)
+  expect(await accepts(await sign(eve, 0, 'create', creation(eve.record)))).toBe(false)
+  expect(await accepts(await sign(eve, 0, 'create', creation({ ...eve.record, id: ada.id })))).toBe(false)
+  expect(await accepts(await sign(ada, 0, 'create', creation(ada.record, ZERO_HASH)))).toBe(false)
+  expect(await team.accepts(await team.sign(ada, 0, 'create', creation(ada.record)))).toBe(false)
+})
+
+it("accepts a change only if the roster allows it and it has its signer's signature", async () => {
+  const { sign, accepts } = team
+  const added = addition(READ, newcomer.record)
+  const invited = added.toSpliced(2, 0, new Uint8Array(4))
+  expect(await accepts(await sign(bob, 1, 'leave'))).toBe(true)
+  expect(await accepts(await sign(eve, 1, 'leave'))).toBe(false)
+  expect(await accepts(await sign(ada, 0, 'add', added))).toBe(true)
+  expect(await accepts(await sign(ada, 0, 'invite', invited))).toBe(true)
+  expect(await accepts(await sign(bob, 1, 'add', added))).toBe(false)
+})
+
+it("needs a new key's own proof, made for this kind of entry", async () => {
+  const { sign, accepts, signatures } = team
+  const replaces = async ({ key }: MemberKeys, kind: 'join' | 'replace') =>
+    accepts(
+      await sign(bob, 1, 'replace', [await signatures.joinBody(key, kind, 1, newcomer.record, ENVELOPE)]),
+    )
+  expect(await replaces(newcomer, 'replace')).toBe(true)
+  expect(await replaces(newcomer, 'join')).toBe(false)
+  expect(await replaces(bob, 'replace')).toBe(false)
+})
+
+it('refuses edits that are forged, come from a reader or a stranger, or belong to another document', async () => {
+  const { sign, signatures } = team
+  const edit = await sign(bob, 1, 'edit')
+  const bytes = encodeLogEntry(edit)
+  expect(await signatures.verify([await signatures.parse(bytes)])).toBe(true)
+  const foreign = await document(ZERO_HASH).signatures.parse(bytes)
+  for (const bad of [
+    await sign(eve, 1, 'edit'),
+    await sign(eve, 2, 'edit'),
+    await sign(eve, 3, 'edit'),
+    foreign,
+  ])
+    expect(await signatures.verify([edit, bad])).toBe(false)
+})
+
+it('lets a signature cover only the earlier entries of the same signer', async () => {
+  const { sign, signatures } = team
+  const unsigned = { ...(await sign(bob, 1, 'edit')), signature: NO_BYTES }
+  const next = await sign(bob, 1, 'edit', [], unsigned.hash)
+  expect(await signatures.verify([unsigned, next])).toBe(true)
+  expect(await signatures.verify([next, unsigned])).toBe(false)
+  expect(await signatures.verify([unsigned, await sign(ada, 0, 'edit', [], unsigned.hash)])).toBe(false)
+  expect(await signatures.verify([unsigned, { ...next, signature: new Uint8Array(SIZES.signature) }])).toBe(
+    false,
+  )
+})
+
+it("chains each entry's hash into the log's digest", async () => {
+  const edit = await team.sign(bob, 1, 'edit')
+  const digest = await suite.hash.sha256(LOG_START.digest, edit.hash)
+  expect(await team.signatures.advance(LOG_START, edit)).toEqual({ seq: 1, digest })
+})
