@@ -1,16 +1,24 @@
-// Shared types and helpers for the benchmarks, which compare our server with a minimal ("bare") baseline. Under full load, the two are
-// measured alternately (ours, bare, bare, ours, …). At low load, they are measured simultaneously, so that other programs on the machine
-// affect both equally. Each result is the median of its rounds.
+// The types and helpers that all benchmarks share. A benchmark measures Waypost and its competitors in several runs, and returns rows of
+// samples. Samples with the same index come from the same run, so report.ts can compare them in pairs.
 
-/** One row of the results. `ratio` is ours divided by bare, and `goal` is the highest acceptable ratio, or null if there is no goal. */
+export const WAYPOST = 'Waypost'
+/** The baseline of the edge: a Worker and Durable Object that do the same job with as little code as possible. */
+export const BARE = 'bare platform'
+
+/** An upper limit for Waypost's median. With `relativeTo`, it limits the ratio to that competitor instead. */
+export interface Goal {
+  readonly max: number
+  readonly relativeTo?: string
+}
+
+/** One measured quantity. Lower is better in every row. */
 export interface Row {
   readonly name: string
+  readonly title: string
   readonly unit: string
-  readonly ours: number
-  readonly bare: number
-  readonly ratio: number
-  readonly goal: number | null
-  readonly met: boolean | null
+  /** One value for each run, by contestant. */
+  readonly samples: Readonly<Record<string, readonly number[]>>
+  readonly goals: readonly Goal[]
 }
 
 export interface Effort {
@@ -18,7 +26,7 @@ export interface Effort {
   readonly roundMs: number
 }
 
-/** `FULL` produces results for publication. `QUICK` only checks that a benchmark runs. */
+/** `FULL` produces results for publication. `QUICK` only checks that a benchmark works. */
 export const FULL: Effort = { rounds: 5, roundMs: 3_000 }
 export const QUICK: Effort = { rounds: 1, roundMs: 1_000 }
 
@@ -27,46 +35,87 @@ export interface Benchmark {
   run(effort: Effort): Promise<Row[]>
 }
 
+/** Benchmarks report their current step here, and run.ts displays it. */
+export const progress = { show(_step: string): void {} }
+
+/** Measures the contestants one after another in each round. The order rotates, so that none of them always goes first. */
+export async function inTurns<Name extends string, Result>(
+  names: readonly Name[],
+  rounds: number,
+  measure: (name: Name) => Promise<Result>,
+): Promise<Record<Name, Result[]>> {
+  const results = await byName(names, async (): Promise<Result[]> => [])
+  for (let round = 0; round < rounds; round++) {
+    progress.show(`run ${round + 1} of ${rounds}`)
+    for (let turn = 0; turn < names.length; turn++) {
+      const name = names[(round + turn) % names.length]!
+      results[name].push(await measure(name))
+    }
+  }
+  return results
+}
+
+/** Measures the contestants at the same time. Use it only for loads that leave the machine mostly idle, or they slow each other down. */
+export async function together<Name extends string, Result>(
+  names: readonly Name[],
+  rounds: number,
+  measure: (name: Name) => Promise<Result>,
+): Promise<Record<Name, Result[]>> {
+  const results = await byName(names, async (): Promise<Result[]> => [])
+  for (let round = 0; round < rounds; round++) {
+    progress.show(`run ${round + 1} of ${rounds}`)
+    await Promise.all(names.map(async (name) => results[name].push(await measure(name))))
+  }
+  return results
+}
+
+/** Does the work for all names concurrently, and returns the results by name. */
+export async function byName<Name extends string, Result>(
+  names: readonly Name[],
+  work: (name: Name) => Promise<Result>,
+): Promise<Record<Name, Result>> {
+  return Object.fromEntries(await Promise.all(names.map(async (name) => [name, await work(name)])))
+}
+
+/** Picks one number from each result. A contestant for which `pick` returns undefined is left out. */
+export function samplesOf<Result>(
+  results: Readonly<Record<string, readonly Result[]>>,
+  pick: (result: Result) => number | undefined,
+): Row['samples'] {
+  const picked = Object.entries(results).map(
+    ([name, all]) => [name, all.flatMap((each) => pick(each) ?? [])] as const,
+  )
+  return Object.fromEntries(picked.filter(([, values]) => values.length > 0))
+}
+
 export type Side = 'ours' | 'bare'
 export const SIDES = ['ours', 'bare'] as const
 
-/** Measures our server and the baseline alternately. The order changes with each round, so that neither side always goes first. */
-export async function inTurns<Result>(
-  rounds: number,
-  round: (side: Side, index: number) => Promise<Result>,
-): Promise<Record<Side, Result[]>> {
-  const results: Record<Side, Result[]> = { ours: [], bare: [] }
-  for (let index = 0; index < rounds; index++) {
-    const order = index % 2 === 0 ? SIDES : SIDES.toReversed()
-    for (const side of order) results[side].push(await round(side, index))
-  }
-  return results
-}
-
-/** Measures both sides at the same time. Use it only for loads that leave most of the machine idle. Otherwise each side slows the other. */
-export async function together<Result>(
-  rounds: number,
-  round: (side: Side, index: number) => Promise<Result>,
-): Promise<Record<Side, Result[]>> {
-  const results: Record<Side, Result[]> = { ours: [], bare: [] }
-  for (let index = 0; index < rounds; index++) {
-    const [ours, bare] = await Promise.all([round('ours', index), round('bare', index)])
-    results.ours.push(ours)
-    results.bare.push(bare)
-  }
-  return results
-}
-
+/** Builds a row that compares Waypost with one baseline. `ratioMax` is the goal, if there is one. */
 export function row(
   name: string,
   unit: string,
-  samples: Readonly<Record<Side, readonly number[]>>,
-  goal: number | null = null,
+  { ours, bare }: Readonly<Record<Side, readonly number[]>>,
+  ratioMax: number | null = null,
 ): Row {
-  const ours = median(samples.ours)
-  const bare = median(samples.bare)
-  const ratio = ours / bare
-  return { name, unit, ours, bare, ratio, goal, met: goal === null ? null : ratio <= goal }
+  const goals = ratioMax === null ? [] : [{ max: ratioMax, relativeTo: 'baseline' }]
+  return { name, title: name, unit, samples: { [WAYPOST]: ours, baseline: bare }, goals }
+}
+
+/** Returns a function that does the work on its first call, and returns the same promise from then on. */
+export function cached<Result>(work: () => Promise<Result>): () => Promise<Result> {
+  let result: Promise<Result> | undefined
+  return () => (result ??= work())
+}
+
+/** Rejects if the work takes too long, so that a lost message fails one benchmark instead of hanging the whole run. */
+export async function within<Result>(limitMs: number, what: string, work: Promise<Result>): Promise<Result> {
+  const late = Promise.withResolvers<never>()
+  const timer = setTimeout(
+    () => late.reject(new Error(`${what} took more than ${limitMs / 1_000} s`)),
+    limitMs,
+  )
+  return Promise.race([work, late.promise]).finally(() => clearTimeout(timer))
 }
 
 export function median(values: readonly number[]): number {
@@ -82,6 +131,9 @@ export function quantile(values: readonly number[], share: number): number {
   const high = sorted[Math.ceil(at)] as number
   return low + (high - low) * (at - Math.floor(at))
 }
+
+/** The system's monotonic clock, which is the same in all processes. */
+export const systemMs = () => Number(process.hrtime.bigint()) / 1e6
 
 export const sleep = (ms: number) => new Promise<void>((resolve) => setTimeout(resolve, ms))
 

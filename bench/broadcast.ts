@@ -90,7 +90,7 @@ function broadcast(name: string, goal: number, order: typeof inTurns, round: 'id
           new Audience(servers[side], (await crowd(servers[side], 1, ROOM_SIZE))[0]!)
         const audiences = { ours: await gather('ours'), bare: await gather('bare') }
         for (const side of SIDES) await audiences[side].load(QUICK)
-        const samples = await order(effort.rounds, (side) => audiences[side][round](effort))
+        const samples = await order(SIDES, effort.rounds, (side) => audiences[side][round](effort))
         return [row(name, 'CPU-s/1M deliveries', samples, goal)]
       }),
   }

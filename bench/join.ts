@@ -1,79 +1,62 @@
-// Measures the cost of a join, from the upgrade request until the welcome and the roster arrive. For the bare object, a join is complete
-// when the socket opens. The first join of a new room creates the object. A join to a live room is announced to all members, which is part
-// of its cost.
+// Measures the edge's CPU time for real clients that each join a new room, which creates its Durable Object. The baseline opens a WebSocket
+// to a new bare object.
 
-import { type Benchmark, inTurns, mapConcurrently, row, sleep } from './benchmark.ts'
-import { cpuSeconds } from './process-cost.ts'
-import { enter, type Member } from './room-members.ts'
-import { type Server, withServers } from './server.ts'
+import { BARE, type Benchmark, inTurns, mapConcurrently, progress, QUICK, WAYPOST } from './benchmark.ts'
+import { deployedWorker } from './deployed-edge.ts'
+import { cpuCost } from './process-cost.ts'
+import { bareWorker, startWorkerd, type Workerd } from './server.ts'
+import { Visitor } from './visitors.ts'
 
-const ROOM_SIZE = 8
-const ABREAST = 8
-const ROOMS_PER_SECOND_OF_ROUND = 200
-const SETTLE_MS = 300
+const JOINS_PER_RUN = 120
+const CONCURRENCY = 8
+/** The number of rooms that a client joins in a run, unless it is a new visitor. */
+const ROOMS_PER_CLIENT = 5
+/** Unmeasured runs that give the JIT compiler time to work. */
+const WARM_UP_RUNS = 2
 
-let created = 0
+const visitors = (count: number) => Array.from({ length: count }, () => new Visitor())
 
-async function open(server: Server, rooms: readonly string[]): Promise<Member[]> {
-  return mapConcurrently(rooms, ABREAST, (room) => enter(server, room, 0))
-}
-
-async function fill(server: Server, rooms: readonly string[]): Promise<Member[]> {
-  const joined = await mapConcurrently(rooms, ABREAST, async (room) => {
-    const members: Member[] = []
-    for (let slot = 1; slot < ROOM_SIZE; slot++) members.push(await enter(server, room, slot))
-    return members
+async function joinWaypost({ port, pid }: Workerd, joins: number, isNewVisitor: boolean): Promise<number> {
+  await using stack = new AsyncDisposableStack()
+  const roomsEach = isNewVisitor ? 1 : ROOMS_PER_CLIENT
+  const clients = await mapConcurrently(visitors(joins / roomsEach), CONCURRENCY, async (visitor) => {
+    const waypost = stack.use(await visitor.connect(port))
+    const join = () => visitor.does(() => waypost.join(crypto.randomUUID()))
+    // The first join also gets the client its pass.
+    if (!isNewVisitor) await join()
+    return join
   })
-  return joined.flat()
+  const all = Array.from({ length: roomsEach }, () => clients).flat()
+  return await cpuCost(pid, () => mapConcurrently(all, CONCURRENCY, (join) => join()))
 }
 
-const names = (count: number) => Array.from({ length: count }, () => `join-${created++}`)
-
-/** Returns the server's CPU seconds per million joins. */
-async function measured(server: Server, work: () => Promise<Member[]>): Promise<number> {
-  const before = cpuSeconds(server.pid)
-  const joined = await work()
-  await sleep(SETTLE_MS)
-  const cost = ((cpuSeconds(server.pid) - before) / joined.length) * 1e6
-  for (const member of joined) member.leave()
-  return cost
+async function joinBare({ port, pid }: Workerd, joins: number): Promise<number> {
+  using stack = new DisposableStack()
+  const join = async (visitor: Visitor) =>
+    stack.adopt(await visitor.joinBare(port, crypto.randomUUID()), (socket) => socket.close())
+  return await cpuCost(pid, () => mapConcurrently(visitors(joins), CONCURRENCY, join))
 }
 
-async function intoNew(server: Server, count: number): Promise<number> {
-  const cost = await measured(server, () => open(server, names(count)))
-  await sleep(SETTLE_MS)
-  return cost
-}
-
-async function intoLive(server: Server, count: number): Promise<number> {
-  const rooms = names(Math.ceil(count / (ROOM_SIZE - 1)))
-  const hosts = await open(server, rooms)
-  const cost = await measured(server, () => fill(server, rooms))
-  for (const host of hosts) host.leave()
-  await sleep(SETTLE_MS)
-  return cost
-}
-
-function join(
-  name: string,
-  goal: number,
-  ours: (server: Server, count: number) => Promise<number>,
-): Benchmark {
+function joining(name: string, title: string, isNewVisitor: boolean): Benchmark {
   return {
     name,
-    run: ({ rounds, roundMs }) =>
-      withServers(async (servers) => {
-        const count = Math.ceil((ROOMS_PER_SECOND_OF_ROUND * roundMs) / 1_000)
-        // The first run warms up the JIT compiler, and is not counted.
-        for (const server of [servers.ours, servers.bare]) await intoLive(server, count)
-        const samples = await inTurns(rounds, (side) =>
-          side === 'ours' ? ours(servers.ours, count) : intoNew(servers.bare, count),
-        )
-        return [row(name, 'CPU-s/1M joins', samples, goal)]
-      }),
+    async run(effort) {
+      await using edge = await startWorkerd(await deployedWorker())
+      await using bare = await startWorkerd(await bareWorker())
+      const joins = effort === QUICK ? JOINS_PER_RUN / 4 : JOINS_PER_RUN
+      const measure = async (contestant: string) =>
+        (await (contestant === WAYPOST ? joinWaypost(edge, joins, isNewVisitor) : joinBare(bare, joins))) /
+        joins
+      progress.show('warming up')
+      for (let run = 0; run < Math.min(WARM_UP_RUNS, effort.rounds); run++)
+        for (const contestant of [WAYPOST, BARE]) await measure(contestant)
+      const samples = await inTurns([WAYPOST, BARE], effort.rounds, measure)
+      return [
+        { name, title, unit: 'CPU ms', samples, goals: isNewVisitor ? [] : [{ max: 1.2, relativeTo: BARE }] },
+      ]
+    },
   }
 }
 
-export const joinNewRoom = join('join/new-room', 1.1, intoNew)
-/** Measures joining a room that already has members. The baseline is joining a new room on the bare server. */
-export const joinLiveRoom = join('join/live-room', 0.6, intoLive)
+export const joinNewRoom = joining('join/new-room', 'Joining a new room', false)
+export const joinNewVisitor = joining('join/new-visitor', 'Joining a new room as a new visitor', true)

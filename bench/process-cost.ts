@@ -3,9 +3,11 @@
 
 import { execFileSync } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { setTimeout } from 'node:timers/promises'
 
 // The unit of the times in /proc. USER_HZ is part of the kernel's ABI, and is 100 on every Linux that Node supports.
 const TICKS_PER_SECOND = 100
+const SETTLE_MS = 100
 
 export function cpuSeconds(pid: number): number {
   const path = `/proc/${pid}/stat`
@@ -41,6 +43,21 @@ export function cpuMilliseconds(pid: number): number {
     }
   }
   return nanoseconds / 1e6
+}
+
+/** Returns the CPU time of a process's main thread, which is where workerd runs JavaScript. The caveat of `cpuMilliseconds` applies. */
+export function mainThreadMilliseconds(pid: number): number {
+  const path = `/proc/${pid}/task/${pid}/schedstat`
+  return existsSync(path) ? Number(readFileSync(path, 'utf8').split(' ')[0]) / 1e6 : cpuMilliseconds(pid)
+}
+
+/** Returns the CPU milliseconds that a server spends on the work, including what it does shortly after its last response. */
+export async function cpuCost(pid: number, work: () => Promise<unknown>): Promise<number> {
+  await setTimeout(SETTLE_MS)
+  const beforeMs = cpuMilliseconds(pid)
+  await work()
+  await setTimeout(SETTLE_MS)
+  return cpuMilliseconds(pid) - beforeMs
 }
 
 export function residentKilobytes(pid: number): number {

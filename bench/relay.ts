@@ -1,8 +1,6 @@
 // Measures relaying: 200 clients in rooms of 8 send frames of 1.2 KB, each addressed to one other member. Low load shows the cost of a
-// single frame. Saturation shows how much is saved when the room batches frames, and `batched-16` shows how much is saved when clients
-// batch them.
+// single frame. Saturation shows how much is saved when the room batches frames.
 
-import { messagesOf } from '../protocol/core/wire/batch.ts'
 import { PAYLOAD_AT } from '../protocol/core/wire/frame-registry.ts'
 import { encode } from '../protocol/core/wire/frames.ts'
 import {
@@ -31,9 +29,6 @@ const SENDER_AT = 8
 const LOW_RATE_PER_SECOND = 2_000
 /** Number of frames that each member keeps in flight. This is comparable to a link's window or a burst of ICE candidates. */
 const IN_FLIGHT = 16
-const BATCH_FRAMES = 16
-/** Frames in flight for a member that batches: four messages of 16 frames each. */
-const BATCHED_IN_FLIGHT = 64
 const WARM_UP_MS = 500
 /** Time allowed after a round for the frames in flight to arrive. */
 const SETTLE_MS = 300
@@ -54,23 +49,18 @@ const clockBytes = new Uint8Array(clock.buffer)
 class RelayMessage {
   readonly #from: Member
   readonly #wire: Prepared
-  readonly #timesAt: number[] = []
 
-  constructor(from: Member, to: Member, sender: number, frames: number) {
+  constructor(from: Member, to: Member, sender: number) {
     const payload = new Uint8Array(FRAME_BYTES - PAYLOAD_AT)
     new DataView(payload.buffer).setUint32(SENDER_AT, sender)
     const frame = encode({ kind: 'relay', address: to.address, payload })
-    const [message] = messagesOf(new Array<Uint8Array>(frames).fill(frame))
     this.#from = from
-    this.#wire = from.prepared(message!)
-    for (let end = message!.length; end >= FRAME_BYTES; end -= FRAME_BYTES + 2) {
-      this.#timesAt.push(end - FRAME_BYTES + PAYLOAD_AT)
-    }
+    this.#wire = from.prepared(frame)
   }
 
   send(): void {
     clock[0] = performance.now()
-    for (const at of this.#timesAt) this.#wire.patch(at, clockBytes)
+    this.#wire.patch(PAYLOAD_AT, clockBytes)
     this.#from.sendPrepared(this.#wire)
   }
 }
@@ -97,24 +87,20 @@ class Traffic {
     let next = performance.now()
     while (performance.now() < end) {
       for (; next <= performance.now(); next += (-Math.log(1 - Math.random()) * 1_000) / ratePerSecond) {
-        this.#send(Math.floor(Math.random() * ROOMS * ROOM_SIZE), 1)
+        this.#send(Math.floor(Math.random() * ROOMS * ROOM_SIZE))
       }
       await sleep(0)
     }
   }
 
   /** Starts a closed loop, in which each member sends a new message whenever one of its earlier messages is delivered. */
-  begin(framesInMessage: number, inFlight: number): void {
-    const missing = new Array<number>(ROOMS * ROOM_SIZE).fill(framesInMessage)
+  begin(): void {
     this.#running = true
     this.#arrived = (sender) => {
-      missing[sender]!--
-      if (missing[sender]! > 0 || !this.#running) return
-      missing[sender]! += framesInMessage
-      this.#send(sender, framesInMessage)
+      if (this.#running) this.#send(sender)
     }
     for (let sender = 0; sender < ROOMS * ROOM_SIZE; sender++) {
-      for (let sent = 0; sent < inFlight; sent += framesInMessage) this.#send(sender, framesInMessage)
+      for (let sent = 0; sent < IN_FLIGHT; sent++) this.#send(sender)
     }
   }
 
@@ -137,14 +123,14 @@ class Traffic {
     }
   }
 
-  #send(sender: number, frames: number): void {
+  #send(sender: number): void {
     const room = this.rooms[Math.floor(sender / ROOM_SIZE)]!
     const from = sender % ROOM_SIZE
     const to = (from + 1 + Math.floor(Math.random() * (ROOM_SIZE - 1))) % ROOM_SIZE
-    const key = `${sender}>${to}:${frames}`
+    const key = `${sender}>${to}`
     let message = this.#messages.get(key)
     if (message === undefined) {
-      message = new RelayMessage(room[from]!, room[to]!, sender, frames)
+      message = new RelayMessage(room[from]!, room[to]!, sender)
       this.#messages.set(key, message)
     }
     message.send()
@@ -167,22 +153,15 @@ async function lowLoad(traffic: Traffic, { roundMs }: Effort): Promise<Measureme
   return measurement
 }
 
-function closedLoop(framesInMessage: number, inFlight: number): Round {
-  return async (traffic, { roundMs }) => {
-    traffic.begin(framesInMessage, inFlight)
-    await sleep(WARM_UP_MS)
-    const measurement = await traffic.measured(() => sleep(roundMs))
-    await traffic.end()
-    return measurement
-  }
+async function saturation(traffic: Traffic, { roundMs }: Effort): Promise<Measurement> {
+  traffic.begin()
+  await sleep(WARM_UP_MS)
+  const measurement = await traffic.measured(() => sleep(roundMs))
+  await traffic.end()
+  return measurement
 }
 
-function relay(
-  name: string,
-  goal: number,
-  order: typeof inTurns,
-  rounds: Readonly<Record<Side, Round>>,
-): Benchmark {
+function relay(name: string, goal: number, order: typeof inTurns, round: Round): Benchmark {
   return {
     name,
     run: (effort) =>
@@ -192,8 +171,8 @@ function relay(
           bare: new Traffic(servers.bare, await crowd(servers.bare, ROOMS, ROOM_SIZE)),
         }
         // The first run warms up the JIT compiler, and is not counted.
-        for (const side of SIDES) await unbatched(traffic[side], QUICK)
-        const samples = await order(effort.rounds, (side) => rounds[side](traffic[side], effort))
+        for (const side of SIDES) await saturation(traffic[side], QUICK)
+        const samples = await order(SIDES, effort.rounds, (side) => round(traffic[side], effort))
         return rowsOf(name, goal, samples)
       }),
   }
@@ -224,12 +203,5 @@ function rowsOf(name: string, goal: number, samples: Readonly<Record<Side, Measu
   ]
 }
 
-const unbatched = closedLoop(1, IN_FLIGHT)
-
-export const relayLowLoad = relay('relay/low-load', 1.15, together, { ours: lowLoad, bare: lowLoad })
-export const relaySaturation = relay('relay/saturation', 0.6, inTurns, { ours: unbatched, bare: unbatched })
-/** The bare object relays the same frames one by one. That is the cost of a client that does not batch. */
-export const relayBatched = relay('relay/batched-16', 0.35, inTurns, {
-  ours: closedLoop(BATCH_FRAMES, BATCHED_IN_FLIGHT),
-  bare: closedLoop(1, BATCHED_IN_FLIGHT),
-})
+export const relayLowLoad = relay('relay/low-load', 1.15, together, lowLoad)
+export const relaySaturation = relay('relay/saturation', 0.6, inTurns, saturation)

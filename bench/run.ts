@@ -1,88 +1,121 @@
-// `npm run bench` runs the benchmarks, and prints a table. --json prints one JSON array instead. --only selects
-// benchmarks by the beginning of their names. --quick only checks that they run.
+// `npm run bench` runs the benchmarks, and prints each row as soon as it is measured. README.md explains the options.
 
 import { parseArgs } from 'node:util'
-import { type Benchmark, FULL, QUICK, type Row } from './benchmark.ts'
+import { type Benchmark, FULL, progress, QUICK, type Row } from './benchmark.ts'
 import { broadcastIdle, broadcastLoad } from './broadcast.ts'
-import { browserTimes } from './browser.ts'
+import { connectFar, connectNear, script, scriptWithFallback, slowPhone } from './chat.ts'
 import { compatRoutes } from './compat.ts'
 import { compute } from './compute.ts'
-import { dht } from './dht.ts'
-import { documents } from './documents.ts'
-import { handshake } from './handshake.ts'
-import { joinLiveRoom, joinNewRoom } from './join.ts'
-import { balance } from './load-balancing.ts'
-import { mailboxes } from './mailbox.ts'
+import { reloadFar, reloadNear, typing } from './documents.ts'
+import { joinNewRoom, joinNewVisitor } from './join.ts'
+import { mail } from './mail.ts'
 import { idleMemory } from './memory.ts'
-import { besidePeerjs } from './peerjs.ts'
-import { relayBatched, relayLowLoad, relaySaturation } from './relay.ts'
-import { streams } from './stream.ts'
+import { busyCores, publish } from './publish.ts'
+import { relayLowLoad, relaySaturation } from './relay.ts'
+import { formatRow, isMet } from './report.ts'
+import { scaling } from './scaling.ts'
+import { coldStart, firstJoin } from './startup.ts'
+import { streamDirect, streamRelay } from './stream.ts'
 import { topicFanOut } from './topics.ts'
 
-const BENCHMARKS: readonly Benchmark[] = [
+const DEFAULT: readonly Benchmark[] = [
+  connectNear,
+  connectFar,
+  slowPhone,
+  script,
+  reloadNear,
+  typing,
+  streamRelay,
+  mail,
+  joinNewRoom,
+  coldStart,
+  firstJoin,
+]
+
+const ALL: readonly Benchmark[] = [
+  ...DEFAULT,
+  scriptWithFallback,
+  reloadFar,
+  streamDirect,
+  joinNewVisitor,
+  ...scaling,
+  ...compute,
   relayLowLoad,
   relaySaturation,
-  relayBatched,
   broadcastIdle,
   broadcastLoad,
   topicFanOut,
-  joinNewRoom,
-  joinLiveRoom,
   idleMemory,
-  ...mailboxes,
-  ...dht,
-  browserTimes,
-  besidePeerjs,
   ...compatRoutes,
-  ...streams,
-  ...documents,
-  ...compute,
-  handshake,
-  balance,
 ]
 
+/** `--publish` refuses to start if other programs keep more cores than this busy. */
+const BUSY_CORES_MAX = 0.3
+
 const { values: options } = parseArgs({
-  options: { json: { type: 'boolean' }, quick: { type: 'boolean' }, only: { type: 'string' } },
+  options: {
+    all: { type: 'boolean' },
+    only: { type: 'string' },
+    quick: { type: 'boolean' },
+    json: { type: 'boolean' },
+    publish: { type: 'boolean' },
+  },
 })
 
-const wanted = BENCHMARKS.filter(({ name }) => name.startsWith(options.only ?? ''))
-if (wanted.length === 0) {
-  process.stderr.write(
-    `no benchmark "${options.only}"; there are ${BENCHMARKS.map(({ name }) => name).join(', ')}\n`,
-  )
+function fail(message: string): never {
+  process.stderr.write(`${message}\n`)
   process.exit(2)
 }
 
-const rows: Row[] = []
-for (const benchmark of wanted) {
-  const startedAtMs = performance.now()
-  rows.push(...(await benchmark.run(options.quick ? QUICK : FULL)))
-  process.stderr.write(`${benchmark.name}: ${((performance.now() - startedAtMs) / 1_000).toFixed(0)} s\n`)
+/** Selects benchmarks by a comma-separated list of names. A name such as `scaling` also selects everything below it. */
+function select(list: string): readonly Benchmark[] {
+  const groups = list.split(',').map((wanted) => {
+    const found = ALL.filter(({ name }) => `${name}/`.startsWith(`${wanted}/`))
+    if (found.length > 0) return found
+    return fail(`There is no benchmark "${wanted}". Choose from ${ALL.map(({ name }) => name).join(', ')}.`)
+  })
+  return [...new Set(groups.flat())]
 }
-process.stdout.write(options.json ? `${JSON.stringify(rows)}\n` : table(rows))
-// Exit explicitly, because leftover sockets to the stopped servers could keep this process alive.
-process.exit(0)
 
-function table(rows: readonly Row[]): string {
-  const head = ['benchmark', 'unit', 'ours', 'bare', 'ratio', 'goal', '']
-  const lines = rows.map(({ name, unit, ours, bare, ratio, goal, met }) => [
-    name,
-    unit,
-    ours.toPrecision(3),
-    bare.toPrecision(3),
-    ratio.toFixed(2),
-    goal === null ? '' : `≤ ${goal}`,
-    met === null ? '' : met ? 'met' : 'MISSED',
-  ])
-  const all = [head, ...lines]
-  const widths = head.map((_, column) => Math.max(...all.map((line) => line[column]!.length)))
-  return all
-    .map(
-      (line) =>
-        `${line
-          .map((cell, i) => cell.padEnd(widths[i]!))
-          .join('  ')
-          .trimEnd()}\n`,
+const benchmarks = options.only === undefined ? (options.all ? ALL : DEFAULT) : select(options.only)
+if (options.publish && options.quick) fail('The results of --quick are too imprecise to publish.')
+if (options.publish && (await busyCores()) > BUSY_CORES_MAX)
+  fail(
+    'Other programs are using the CPU, which would distort the results. Stop them before you use --publish.',
+  )
+
+// A terminal shows the progress on a single line, which each step overwrites.
+const { isTTY } = process.stderr
+const CLEAR_LINE = isTTY ? '\r\u001b[K' : ''
+const elapsed = () => new Date(performance.now()).toISOString().slice(14, 19)
+const rows: Row[] = []
+const failed: string[] = []
+
+for (const [index, { name, run }] of benchmarks.entries()) {
+  progress.show = (step) =>
+    process.stderr.write(
+      `${CLEAR_LINE}${elapsed()} [${index + 1}/${benchmarks.length}] ${name}: ${step}${isTTY ? '' : '\n'}`,
     )
-    .join('')
+  progress.show('starting')
+  try {
+    const measured = await run(options.quick ? QUICK : FULL)
+    process.stderr.write(CLEAR_LINE)
+    for (const row of measured)
+      process.stdout.write(`${options.json ? JSON.stringify(row) : formatRow(row)}\n`)
+    rows.push(...measured)
+    if (options.publish) await publish(measured)
+  } catch (error) {
+    failed.push(name)
+    process.stderr.write(CLEAR_LINE)
+    console.error(`${name} failed:`, error)
+  }
 }
+
+const goals = rows.flatMap((row) => row.goals.map((goal) => isMet(row, goal)))
+process.stderr.write(
+  `Finished in ${elapsed()}. Goals met: ${goals.filter(Boolean).length} of ${goals.length}.\n`,
+)
+if (options.quick) process.stderr.write('This was a quick check, so do not rely on its numbers.\n')
+if (failed.length > 0) process.stderr.write(`These benchmarks failed: ${failed.join(', ')}.\n`)
+// Exit explicitly, because leftover sockets to the stopped servers could keep this process alive.
+process.exit(failed.length > 0 ? 1 : 0)

@@ -1,5 +1,5 @@
-// Starts the servers under test, each in its own workerd: the Worker as it is deployed, and the bare baseline. They run without wrangler's
-// development proxy, which would use three times as much CPU as they do.
+// Runs Workers in workerd, each in a process of its own, so that its CPU time can be measured. They run without wrangler's development proxy,
+// which would use three times as much CPU as they do.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -11,68 +11,66 @@ import { root } from '../scripts/paths.ts'
 import { TEST_SECRET } from '../test/support/passes.ts'
 import type { Side } from './benchmark.ts'
 
-export interface Server {
-  readonly side: Side
-  readonly port: number
-  /** The port of bare/probe.ts, which gives access to the objects. */
-  readonly probePort: number
-  readonly pid: number
-  stop(): Promise<void>
-}
-
-interface Kind {
-  readonly entry: string
-  /** The server's Durable Object classes, keyed by binding name. */
+export interface Worker {
+  readonly script: string
+  /** The Worker's Durable Object classes, by binding name. */
   readonly classes: Readonly<Record<string, string>>
   readonly settings: Readonly<Record<string, string>>
 }
 
-const toml = readFileSync(join(root, 'wrangler.toml'), 'utf8')
-
-const KINDS: Readonly<Record<Side, Kind>> = {
-  ours: {
-    entry: join(root, 'workers', 'index.ts'),
-    classes: Object.fromEntries(
-      [...toml.matchAll(/name = "(\w+)", class_name = "(\w+)"/g)].map((match) => match.slice(1)),
-    ),
-    // All load comes from one process and far exceeds a real member's limits. The limits are therefore set too high to be reached, but the
-    // code that checks them still runs.
-    settings: {
-      FEATURES: '*',
-      NETWORKS: '*',
-      ROOM_TOKENS_PER_SECOND: '1000000',
-      ROOM_BYTES_PER_SECOND: '1073741824',
-      PRESENCE_TIMEOUT_MS: '600000',
-      MAILBOX_MESSAGES_MAX: '100000',
-      MAILBOX_BYTES_MAX: '1073741824',
-      MAILBOX_CONTACTS_PER_SECOND: '1000000',
-      MAILBOX_CONTACTS_BYTES_PER_SECOND: '1073741824',
-      DHT_REQUESTS_PER_SECOND: '1000000',
-      DHT_SPLIT_PER_SECOND: '1000000',
-      DHT_PEER_RECORDS: '10000000',
-      DHT_PEER_BYTES: '4294967296',
-      TOPIC_SOCKETS_MAX: '30000',
-      PASS_SECRET: TEST_SECRET,
-      FREE_PASSES_PER_HOUR: '1000000',
-    },
-  },
-  bare: {
-    entry: join(root, 'bench', 'bare', 'worker.ts'),
-    classes: { ROOMS: 'BareRoom', MAILBOXES: 'BareMailbox', TABLES: 'BareTable' },
-    settings: {},
-  },
+export interface Workerd extends AsyncDisposable {
+  readonly port: number
+  /** Each of these ports leads to a separate isolate of the Worker, which shares the Durable Objects behind `port`. */
+  readonly sparePorts: readonly number[]
+  readonly pid: number
+  stop(): Promise<void>
 }
 
-export async function serve(
-  side: Side,
-  settings: Readonly<Record<string, string>> = KINDS[side].settings,
-): Promise<Server> {
+export interface Server extends Workerd {
+  readonly side: Side
+}
+
+const toml = readFileSync(join(root, 'wrangler.toml'), 'utf8')
+
+/**
+ * The edge for load generators, with every feature enabled. One generated socket sends far more than a real member may, so the limits are
+ * too high to be reached. The code that checks them still runs.
+ */
+const unlimitedEdge = async (): Promise<Worker> => ({
+  script: await bundle({ entryPoints: ['workers/index.ts'] }),
+  classes: Object.fromEntries(
+    [...toml.matchAll(/name = "(\w+)", class_name = "(\w+)"/g)].map((match) => match.slice(1)),
+  ),
+  settings: {
+    FEATURES: '*',
+    NETWORKS: '*',
+    ROOM_TOKENS_PER_SECOND: '1000000',
+    ROOM_BYTES_PER_SECOND: '1073741824',
+    PRESENCE_TIMEOUT_MS: '600000',
+    TOPIC_SOCKETS_MAX: '30000',
+    PASS_SECRET: TEST_SECRET,
+    FREE_PASSES_PER_HOUR: '1000000',
+  },
+})
+
+export const bareWorker = async (): Promise<Worker> => ({
+  script: await bundle({ entryPoints: ['bench/bare/worker.ts'] }),
+  classes: { ROOMS: 'BareRoom', MAILBOXES: 'BareMailbox' },
+  settings: {},
+})
+
+/** Starts one side of a comparison that uses a load generator. Benchmarks with real clients use deployed-edge.ts instead. */
+export async function serve(side: Side): Promise<Server> {
+  return { side, ...(await startWorkerd(await (side === 'ours' ? unlimitedEdge() : bareWorker()))) }
+}
+
+export async function startWorkerd(worker: Worker, spareIsolates = 0): Promise<Workerd> {
   const folder = mkdtempSync(join(tmpdir(), 'waypost-bench-'))
   mkdirSync(join(folder, 'objects'))
-  await bundle(KINDS[side].entry, join(folder, 'worker.js'))
-  await bundle(join(root, 'bench', 'bare', 'probe.ts'), join(folder, 'probe.js'))
+  writeFileSync(join(folder, 'worker.js'), worker.script)
   const config = join(folder, 'config.capnp')
-  writeFileSync(config, configOf({ ...KINDS[side], settings }, join(folder, 'objects')))
+  const spares = Array.from({ length: spareIsolates }, (_, index) => `spare${index}`)
+  writeFileSync(config, configOf(worker, join(folder, 'objects'), spares))
   const { default: binary } = createRequire(import.meta.url)('workerd') as { default: string }
   // workerd writes its ports to the fourth file descriptor, as JSON.
   const child = spawn(binary, ['serve', '--experimental', '--control-fd=3', config], {
@@ -89,8 +87,8 @@ export async function serve(
     rmSync(folder, { recursive: true, force: true })
   }
   try {
-    const [port, probePort] = await Promise.all([portOf(child), portOf(child, 'probe')])
-    return { side, port, probePort, pid: child.pid as number, stop }
+    const [port, ...sparePorts] = await Promise.all(['http', ...spares].map((name) => portOf(child, name)))
+    return { port: port!, sparePorts, pid: child.pid!, stop, [Symbol.asyncDispose]: stop }
   } catch (error) {
     await stop()
     throw error
@@ -104,11 +102,7 @@ export async function withServers<Result>(
   const ours = await serve('ours')
   try {
     const bare = await serve('bare')
-    try {
-      return await work({ ours, bare })
-    } finally {
-      await bare.stop()
-    }
+    return await work({ ours, bare }).finally(bare.stop)
   } finally {
     await ours.stop()
   }
@@ -128,51 +122,38 @@ export const workerBundle = {
   logLevel: 'warning',
 } as const satisfies BuildOptions
 
-async function bundle(entry: string, outfile: string): Promise<void> {
-  await build({ ...workerBundle, entryPoints: [entry], outfile })
+export async function bundle(options: BuildOptions): Promise<string> {
+  const { outputFiles } = await build({ ...workerBundle, ...options, write: false })
+  return outputFiles[0]!.text
 }
 
-function configOf({ classes, settings }: Kind, objects: string): string {
+function configOf({ classes, settings }: Worker, objects: string, spares: readonly string[]): string {
   const date = /^compatibility_date = (".*")/m.exec(toml)?.[1]
   const flags = /^compatibility_flags = (\[.*\])/m.exec(toml)?.[1]
   if (date === undefined || flags === undefined) throw new Error('wrangler.toml has no date or flags')
-  const named = Object.entries(classes)
-  const namespaces = named.map(
-    ([, name]) => `(className = "${name}", uniqueKey = "${name}", enableSql = true)`,
+  const namespaces = Object.values(classes).map(
+    (name) => `(className = "${name}", uniqueKey = "${name}", enableSql = true)`,
   )
-  const bound = named.map(([binding, name]) => `(name = "${binding}", durableObjectNamespace = "${name}")`)
-  const probed = named.map(
-    ([binding, name]) =>
-      `(name = "${binding}", durableObjectNamespace = (className = "${name}", serviceName = "edge"))`,
-  )
-  const set = Object.entries(settings).map(
-    ([name, value]) => `(name = ${JSON.stringify(name)}, text = ${JSON.stringify(value)})`,
+  const bindings = [
+    ...Object.entries(classes).map(
+      ([binding, name]) =>
+        `(name = "${binding}", durableObjectNamespace = (className = "${name}", serviceName = "http"))`,
+    ),
+    ...Object.entries(settings).map(([name, value]) => `(name = "${name}", text = ${JSON.stringify(value)})`),
+  ]
+  const worker = `modules = [(name = "worker.js", esModule = embed "worker.js")],
+    compatibilityDate = ${date}, compatibilityFlags = ${flags}, bindings = [${bindings}]`
+  const storage = `durableObjectNamespaces = [${namespaces}], durableObjectStorage = (localDisk = "objects")`
+  const services = [
+    `(name = "objects", disk = (path = ${JSON.stringify(objects)}, writable = true))`,
+    `(name = "http", worker = (${worker}, ${storage}))`,
+    ...spares.map((name) => `(name = "${name}", worker = (${worker}))`),
+  ]
+  const sockets = ['http', ...spares].map(
+    (name) => `(name = "${name}", address = "127.0.0.1:0", http = (), service = "${name}")`,
   )
   return `using Workerd = import "/workerd/workerd.capnp";
-const config :Workerd.Config = (
-  services = [
-    (name = "edge", worker = .edge),
-    (name = "probe", worker = .probe),
-    (name = "objects", disk = (path = ${JSON.stringify(objects)}, writable = true)),
-  ],
-  sockets = [
-    (name = "http", address = "127.0.0.1:0", http = (), service = "edge"),
-    (name = "probe", address = "127.0.0.1:0", http = (), service = "probe"),
-  ],
-);
-const edge :Workerd.Worker = (
-  modules = [(name = "worker.js", esModule = embed "worker.js")],
-  compatibilityDate = ${date},
-  compatibilityFlags = ${flags},
-  durableObjectNamespaces = [${namespaces.join(', ')}],
-  durableObjectStorage = (localDisk = "objects"),
-  bindings = [${[...bound, ...set].join(', ')}],
-);
-const probe :Workerd.Worker = (
-  modules = [(name = "probe.js", esModule = embed "probe.js")],
-  compatibilityDate = ${date},
-  bindings = [${probed.join(', ')}],
-);
+const config :Workerd.Config = (services = [${services}], sockets = [${sockets}]);
 `
 }
 

@@ -2,22 +2,26 @@
 // SDK. They are compared with what the platform provides: a data channel, or sockets to the bare object.
 
 import type { Page } from 'playwright-core'
-import { TestBrowser } from '../test/support/browser.ts'
-import { type Benchmark, inTurns, row, type Side } from './benchmark.ts'
-import { type Server, withServers } from './server.ts'
+import { type Benchmark, type Goal, inTurns, QUICK, WAYPOST, within } from './benchmark.ts'
+import { openBrowser } from './browser.ts'
+import { startEdgeForPages } from './deployed-edge.ts'
+import { bareWorker, startWorkerd } from './server.ts'
+import { serveSite } from './site.ts'
 
 type Path = 'direct' | 'relay'
 
 const BYTES: Readonly<Record<Path, number>> = { direct: 60_000_000, relay: 40_000_000 }
-const QUICK_ROUND_MS = 1_000
+const TRANSFER_MS_MAX = 60_000
+/** By default, a room relays 4 MiB a second for each socket. That limit is lifted, because it would be all that this benchmark measures. */
+const UNLIMITED = { ROOM_TOKENS_PER_SECOND: '1000000', ROOM_BYTES_PER_SECOND: '1073741824' }
 
 declare global {
   /** Resolves to the time between receiving the first and the last byte, in milliseconds. It is set only in the receiving page. */
   var arrived: Promise<number>
 }
 
-async function ours(from: Page, to: Page, { port }: Server, path: Path, room: string, bytes: number) {
-  const where = [`http://127.0.0.1:${port}`, room, path === 'relay', bytes] as const
+async function ours(from: Page, to: Page, port: number, path: Path, room: string, bytes: number) {
+  const where = [`http://127.0.0.1:${port}/edge`, room, path === 'relay', bytes] as const
   await to.evaluate(async ([url, name, relayOnly, bytes]) => {
     const room = await (await sdk.connect(url, { relayOnly })).join(name)
     globalThis.arrived = new Promise((resolve) => {
@@ -120,7 +124,7 @@ async function bareInPage([url, sends, path, bytes]: readonly [
   }
 }
 
-async function bare(from: Page, to: Page, { port }: Server, path: Path, room: string, bytes: number) {
+async function bare(from: Page, to: Page, port: number, path: Path, room: string, bytes: number) {
   const url = `ws://127.0.0.1:${port}/${room}`
   await to.evaluate(bareInPage, [`${url}?slot=0`, false, path, bytes] as const)
   await from.evaluate(bareInPage, [`${url}?slot=1`, true, path, bytes] as const)
@@ -166,42 +170,53 @@ async function encryptedInPage([url, sends, bytes]: readonly [string, boolean, n
   }
 }
 
-async function encrypted(from: Page, to: Page, { port }: Server, _path: Path, room: string, bytes: number) {
+async function encrypted(from: Page, to: Page, port: number, _path: Path, room: string, bytes: number) {
   const url = `ws://127.0.0.1:${port}/${room}`
   await to.evaluate(encryptedInPage, [`${url}?slot=0`, false, bytes] as const)
   await from.evaluate(encryptedInPage, [`${url}?slot=1`, true, bytes] as const)
   return to.evaluate(() => arrived)
 }
 
-/** Compares the transfer function `flow` with the baseline. `host` selects the server that `flow` uses. */
-function stream(name: string, path: Path, flow: typeof ours, host: Side, goal: number | null): Benchmark {
+type Transfer = typeof ours
+
+/** Compares Waypost with the `baselines`, which use the bare object. */
+function stream(path: Path, title: string, baselines: Record<string, Transfer>, goal: Goal): Benchmark {
+  const name = `stream/${path}`
+  const transfers: Record<string, Transfer> = { [WAYPOST]: ours, ...baselines }
   return {
     name,
-    run: ({ rounds, roundMs }) =>
-      withServers(async (servers) => {
-        const browser = await TestBrowser.launch()
-        const bytes = roundMs > QUICK_ROUND_MS ? BYTES[path] : BYTES[path] / 10
-        try {
-          const results = await inTurns(rounds, async (side, index) => {
-            const [from, to] = await Promise.all([browser.page(), browser.page()])
-            const room = `stream-${side}-${index}`
-            const ms = await (side === 'ours'
-              ? flow(from, to, servers[host], path, room, bytes)
-              : bare(from, to, servers.bare, path, room, bytes))
-            await Promise.all([from.context().close(), to.context().close()])
-            return (ms * 10_000_000) / bytes
-          })
-          return [row(name, 'ms/10 MB', results, goal)]
-        } finally {
-          await browser.close()
-        }
-      }),
+    async run(effort) {
+      await using stack = new AsyncDisposableStack()
+      const site = stack.use(await serveSite(['stream']))
+      const edge = stack.use(await startEdgeForPages(UNLIMITED))
+      const bareServer = stack.use(await startWorkerd(await bareWorker()))
+      const newPage = await openBrowser(stack)
+      const bytes = effort === QUICK ? BYTES[path] / 10 : BYTES[path]
+      const samples = await inTurns(Object.keys(transfers), effort.rounds, async (contestant) => {
+        await using from = await newPage()
+        await using to = await newPage()
+        await Promise.all([from, to].map((page) => page.goto(`http://127.0.0.1:${site.port}/stream/`)))
+        const { port } = contestant === WAYPOST ? edge : bareServer
+        const transfer = transfers[contestant]!(from, to, port, path, crypto.randomUUID(), bytes)
+        return (
+          ((await within(TRANSFER_MS_MAX, `the transfer with ${contestant}`, transfer)) * 10_000_000) / bytes
+        )
+      })
+      return [{ name, title, unit: 'ms', samples, goals: [goal] }]
+    },
   }
 }
 
-export const streams: readonly Benchmark[] = [
-  // The goal is 90% of the bare throughput, which means at most 10/9 of its time.
-  stream('stream/direct', 'direct', ours, 'ours', 1.11),
-  stream('stream/relay', 'relay', ours, 'ours', 1.2),
-  stream('stream/cipher-only', 'relay', encrypted, 'bare', null),
-]
+export const streamRelay = stream(
+  'relay',
+  'Streaming 10 MB over the relay',
+  { 'bare sockets': bare, 'cipher alone': encrypted },
+  { max: 1.35, relativeTo: 'bare sockets' },
+)
+// The goal is 90% of the bare throughput, which means at most 10/9 of its time.
+export const streamDirect = stream(
+  'direct',
+  'Streaming 10 MB over a direct connection',
+  { 'data channel': bare },
+  { max: 1.11, relativeTo: 'data channel' },
+)

@@ -11,7 +11,7 @@ import { encodeFrames, type TopicFrame } from '../protocol/topics/frames.ts'
 import { PUBLISHER_KEY_LIFETIME_MS, TOPIC_PING_MS } from '../protocol/topics/limits.ts'
 import { messageHeader } from '../protocol/topics/message.ts'
 import { hash, offerOf } from '../test/support/passes.ts'
-import { type Benchmark, inTurns, mapConcurrently, median, QUICK, row, sleep } from './benchmark.ts'
+import { type Benchmark, inTurns, mapConcurrently, median, QUICK, row, SIDES, sleep } from './benchmark.ts'
 import { cpuMilliseconds } from './process-cost.ts'
 import { type Server, withServers } from './server.ts'
 import { openSocket, type Socket } from './socket.ts'
@@ -103,7 +103,7 @@ export const topicFanOut: Benchmark = {
     withServers(async (servers) => {
       const size = effort === QUICK ? SOCKETS.quick : SOCKETS.full
       const rounds = { bare: await audience(servers.bare, size), ours: await audience(servers.ours, size) }
-      const samples = await inTurns(effort.rounds, (side) => rounds[side]())
-      return [row(`topic/fan-out to ${size}`, 'CPU-s/1M deliveries', samples, 1.05)]
+      const samples = await inTurns(SIDES, effort.rounds, (side) => rounds[side]())
+      return [row('topic/fan-out', 'CPU-s/1M deliveries', samples, 1.05)]
     }),
 }

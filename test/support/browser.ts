@@ -56,7 +56,7 @@ export interface BrowserOptions {
 /** A name for this machine that Chromium does not treat as a secure context. */
 const INSECURE_HOST = 'phone.test'
 
-const startChromium = async (): Promise<Browser> => chromium.launch(await launchOptions())
+export const startChromium = async (): Promise<Browser> => chromium.launch(await launchOptions())
 
 async function launchOptions() {
   return {

@@ -1,0 +1,148 @@
+// Measures how a room's costs grow with its size. All members are real clients. A separate process, scaling-crowd.ts, fills the room except
+// for one place. In each run, a new visitor joins, sends messages to everyone, and leaves.
+
+import { fork } from 'node:child_process'
+import { once } from 'node:events'
+import { join } from 'node:path'
+import {
+  type Benchmark,
+  inTurns,
+  median,
+  progress,
+  samplesOf,
+  sleep,
+  systemMs,
+  WAYPOST,
+  within,
+} from './benchmark.ts'
+import { deployedWorker } from './deployed-edge.ts'
+import { cpuCost, cpuMilliseconds } from './process-cost.ts'
+import { startWorkerd, type Workerd } from './server.ts'
+import { Visitor } from './visitors.ts'
+
+export const ROOM_SIZES = [2, 10, 100, 1_000]
+
+export const SCALING_METRICS = {
+  join: { title: 'Time to join', unit: 'ms' },
+  'join-cpu': { title: 'Edge CPU for a join', unit: 'CPU ms' },
+  'first-message': { title: "A member's first message reaches everyone", unit: 'ms' },
+  'first-message-cpu': { title: "Edge CPU for a member's first message", unit: 'CPU ms' },
+  message: { title: 'A later message reaches everyone', unit: 'ms' },
+  'message-cpu': { title: 'Edge CPU for a later message', unit: 'CPU ms' },
+}
+type Metric = keyof typeof SCALING_METRICS
+
+/** What the crowd tells this process. */
+export type CrowdReport =
+  | { readonly kind: 'joined'; readonly members: number }
+  | { readonly kind: 'received'; readonly text: string; readonly atMs: number }
+
+const ROOM = 'lobby'
+const MESSAGES_PER_RUN = 5
+const STEP_MS_MAX = 120_000
+/** The crowd counts as idle when it uses less than this share of a core. */
+const IDLE_CPU_SHARE = 0.25
+const IDLE_CHECK_MS = 200
+
+interface Crowd {
+  /** Resolves to the time at which the last member received this text. */
+  received(text: string): Promise<number>
+  /** Waits until the members have finished the work that earlier steps caused. */
+  idle(): Promise<void>
+}
+
+async function gather(stack: AsyncDisposableStack, port: number, members: number): Promise<Crowd> {
+  const child = fork(join(import.meta.dirname, 'scaling-crowd.ts'), [`${port}`, ROOM, `${members}`])
+  stack.defer(() => void child.kill('SIGKILL'))
+  const exited = once(child, 'exit').then(([code]) =>
+    Promise.reject(new Error(`the crowd exited with code ${code}`)),
+  )
+  const next = (matches: (report: CrowdReport) => boolean) => {
+    const found = new Promise<CrowdReport>((resolve) => {
+      child.on('message', function listener(report: CrowdReport) {
+        if (!matches(report)) return
+        child.off('message', listener)
+        resolve(report)
+      })
+    })
+    return Promise.race([found, exited])
+  }
+  await next((report) => {
+    if (report.kind !== 'joined') return false
+    if (report.members % 50 === 0) progress.show(`${report.members} of ${members} members have joined`)
+    return report.members === members
+  })
+  return {
+    async received(text) {
+      const arrival = next((report) => report.kind === 'received' && report.text === text)
+      const report = await within(STEP_MS_MAX, 'delivering a message to all members', arrival)
+      return report.kind === 'received' ? report.atMs : Number.NaN
+    },
+    async idle() {
+      for (let waitedMs = 0; waitedMs < STEP_MS_MAX; waitedMs += IDLE_CHECK_MS) {
+        const beforeMs = cpuMilliseconds(child.pid!)
+        await sleep(IDLE_CHECK_MS)
+        if (cpuMilliseconds(child.pid!) - beforeMs < IDLE_CPU_SHARE * IDLE_CHECK_MS) return
+      }
+      throw new Error('the members never became idle')
+    },
+  }
+}
+
+async function visit(edge: Workerd, crowd: Crowd, size: number): Promise<Record<Metric, number>> {
+  /** Returns how long the work took, and what it cost the edge until everything was idle again. `work` returns the time at which it ended. */
+  const measure = async (work: () => Promise<number>) => {
+    let ms = 0
+    const cpuMs = await cpuCost(edge.pid, async () => {
+      const startedAtMs = systemMs()
+      ms = (await visitor.does(work)) - startedAtMs
+      await crowd.idle()
+    })
+    return { ms, cpuMs }
+  }
+  const visitor = new Visitor()
+  await crowd.idle()
+  await using waypost = await visitor.connect(edge.port)
+  const joined = await measure(() => waypost.join(ROOM).then(systemMs))
+  const room = await waypost.join(ROOM)
+  if (room.peers.length !== size - 1)
+    throw new Error(`the room has ${room.peers.length + 1} members instead of ${size}`)
+  const send = async () => {
+    const text = crypto.randomUUID()
+    const [atMs] = await Promise.all([
+      crowd.received(text),
+      room.channel('chat').send(text, { timeoutMs: STEP_MS_MAX }),
+    ])
+    return atMs
+  }
+  const first = await measure(send)
+  const later: (typeof first)[] = []
+  while (later.length < MESSAGES_PER_RUN) later.push(await measure(send))
+  return {
+    join: joined.ms,
+    'join-cpu': joined.cpuMs,
+    'first-message': first.ms,
+    'first-message-cpu': first.cpuMs,
+    message: median(later.map(({ ms }) => ms)),
+    'message-cpu': median(later.map(({ cpuMs }) => cpuMs)),
+  }
+}
+
+export const scaling: readonly Benchmark[] = ROOM_SIZES.map((size) => ({
+  name: `scaling/${size}`,
+  async run({ rounds }) {
+    await using stack = new AsyncDisposableStack()
+    const edge = stack.use(await startWorkerd(await deployedWorker()))
+    const crowd = await gather(stack, edge.port, size - 1)
+    progress.show('warming up')
+    await visit(edge, crowd, size)
+    const results = await inTurns([WAYPOST], rounds, () => visit(edge, crowd, size))
+    return Object.entries(SCALING_METRICS).map(([metric, { title, unit }]) => ({
+      name: `scaling/${size}/${metric}`,
+      title,
+      unit,
+      samples: samplesOf(results, (result) => result[metric as Metric]),
+      goals: [],
+    }))
+  },
+}))

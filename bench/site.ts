@@ -1,0 +1,75 @@
+// Builds the modules in pages/ with Vite, each as an application of its own, and serves them with Brotli and caching headers as a CDN would.
+// The pages import Waypost's sources for the sake of their types, but the build replaces those imports with the npm package.
+
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
+import { brotliCompressSync, gzipSync } from 'node:zlib'
+import { build, type Rolldown } from 'vite'
+import { writePackageScripts } from '../scripts/package-scripts.ts'
+import { dist, root } from '../scripts/paths.ts'
+import { cached, progress } from './benchmark.ts'
+
+interface File {
+  readonly type: string
+  readonly brotli: Buffer
+  readonly gzipBytes: number
+}
+
+export interface Site extends Disposable {
+  readonly port: number
+  gzipBytesOf(path: string): number
+}
+
+const PACKAGE = join(dist, 'bench', 'package')
+const buildPackage = cached(() => writePackageScripts(PACKAGE))
+const built = new Set<string>()
+const files = new Map<string, File>()
+
+function add(path: string, type: string, text: string): void {
+  files.set(path, { type, brotli: brotliCompressSync(text), gzipBytes: gzipSync(text).length })
+}
+
+async function buildPage(page: string): Promise<void> {
+  progress.show(`building the page ${page}`)
+  await buildPackage()
+  const { output } = (await build({
+    root,
+    configFile: false,
+    publicDir: false,
+    logLevel: 'error',
+    base: `/${page}/`,
+    resolve: { alias: [{ find: /^\.\.\/\.\.\/(client\/.*)\.ts$/, replacement: `${PACKAGE}/$1.js` }] },
+    build: { write: false, rolldownOptions: { input: join(root, 'bench', 'pages', `${page}.ts`) } },
+  })) as Rolldown.RolldownOutput
+  const chunks = new Map(output.flatMap((each) => (each.type === 'chunk' ? [[each.fileName, each]] : [])))
+  for (const [name, { code }] of chunks) add(`/${page}/${name}`, 'text/javascript', code)
+  // As in the HTML that Vite writes, the page preloads everything that its entry imports statically.
+  const needed = new Set([output[0].fileName])
+  for (const name of needed) for (const imported of chunks.get(name)?.imports ?? []) needed.add(imported)
+  const [entry, ...imports] = [...needed].map((name) => `/${page}/${name}`)
+  const preloads = imports.map((path) => `<link rel="modulepreload" href="${path}">`).join('')
+  const head = `<link rel="icon" href="data:,"><script type="module" src="${entry}"></script>${preloads}`
+  add(`/${page}/`, 'text/html', `<!doctype html>${head}<body>`)
+  built.add(page)
+}
+
+/** Serves each page at `/NAME/`. */
+export async function serveSite(pages: readonly string[]): Promise<Site> {
+  for (const page of pages) if (!built.has(page)) await buildPage(page)
+  const server = createServer(({ url = '' }, response) => {
+    const file = files.get(url.replace(/\?.*/, ''))
+    if (file === undefined) return void response.writeHead(404).end()
+    const caching = { 'Cache-Control': 'max-age=3600, immutable' }
+    response
+      .writeHead(200, { 'Content-Type': file.type, 'Content-Encoding': 'br', ...caching })
+      .end(file.brotli)
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  return {
+    port: (server.address() as AddressInfo).port,
+    gzipBytesOf: (path) => files.get(path)?.gzipBytes ?? 0,
+    [Symbol.dispose]: () => void server.close(),
+  }
+}
