@@ -188,23 +188,6 @@ export const slowPhone: Benchmark = {
       await using guest = await stage.visit(library, makeSlowPhone)
       const times = guest.evaluate(async () => [await visit.answered, await visit.ping()] as const)
       const [answeredAtMs, roundTripMs] = await within(VISIT_MS_MAX, `a visit with ${library}`, times)
-      if (process.env.DBG)
-        console.error(
-          library,
-          answeredAtMs,
-          roundTripMs,
-          await guest.evaluate(async () => [
-            await visit.ping(),
-            await visit.ping(),
-            performance
-              .getEntries()
-              .filter((e) => 'responseEnd' in e)
-              .map(
-                (e) =>
-                  `${e.name.slice(22, 70)} ${e.startTime | 0}-${(e as PerformanceResourceTiming).responseEnd | 0}`,
-              ),
-          ]),
-        )
       // The comparison would be unfair if Chromium let WebRTC bypass the slow network.
       if (roundTripMs < 0.9 * SLOW_4G.roundTripMs)
         throw new Error(`${library} was not throttled: its round trip took ${roundTripMs.toFixed(0)} ms`)

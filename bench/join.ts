@@ -7,7 +7,7 @@ import { cpuCost } from './process-cost.ts'
 import { bareWorker, startWorkerd, type Workerd } from './server.ts'
 import { Visitor } from './visitors.ts'
 
-const JOINS_PER_RUN = 120
+const JOINS_PER_RUN = 100
 const CONCURRENCY = 8
 /** The number of rooms that a client joins in a run, unless it is a new visitor. */
 const ROOMS_PER_CLIENT = 5

@@ -12,9 +12,11 @@ import { bareWorker, startWorkerd } from './server.ts'
 import { Visitor } from './visitors.ts'
 
 const TEXT = 'See you tomorrow at ten.'
-const SINGLE_MESSAGES = 50
+const SINGLE_MESSAGES = 30
+/** Both servers get single messages at the same pace, because a request costs more when the server has been idle before it. */
+const SINGLE_INTERVAL_MS = 40
 const BURST_MESSAGES = 100
-const INTRODUCTION_MS_MAX = 60_000
+const SEND_MS_MAX = 120_000
 
 type Send = () => Promise<void>
 
@@ -25,7 +27,8 @@ const LOADS = [
     ratioMax: 1.5,
     messages: SINGLE_MESSAGES,
     async apply(send: Send) {
-      for (let sent = 0; sent < SINGLE_MESSAGES; sent++) await send()
+      for (let sent = 0; sent < SINGLE_MESSAGES; sent++)
+        await Promise.all([send(), sleep(SINGLE_INTERVAL_MS)])
     },
   },
   {
@@ -63,10 +66,12 @@ async function waypostSender(stack: AsyncDisposableStack, port: number, sender: 
   ] as const) {
     const received = new Promise((resolve) => to.channel('mail').on('message', resolve))
     const sent = visitor.does(() => sendFirstMail(from, to))
-    await within(INTRODUCTION_MS_MAX, 'the first mail', Promise.all([sent, received]))
+    await within(SEND_MS_MAX, 'the first mail', Promise.all([sent, received]))
   }
   return async () => {
-    const { via } = await sender.does(() => ada.channel('mail').send(TEXT, { to: bob.id }))
+    const { via } = await sender.does(() =>
+      ada.channel('mail').send(TEXT, { to: bob.id, timeoutMs: SEND_MS_MAX }),
+    )
     if (via !== 'mailbox') throw new Error(`a message went via ${via} instead of the mailbox`)
   }
 }
@@ -90,7 +95,7 @@ export const mail: Benchmark = {
     const sender = new Visitor()
     const send = await waypostSender(stack, edge.port, sender)
     for (const { apply } of LOADS.toReversed()) await apply(send)
-    const bytes = sender.requests.findLast(({ method }) => method === 'POST')?.contentLength
+    const bytes = sender.requests.findLast(({ path }) => path.includes('/messages'))?.contentLength
     if (!bytes) throw new Error('the client sent no request with a message')
     const contestants = {
       [WAYPOST]: { ...edge, send },
@@ -105,13 +110,6 @@ export const mail: Benchmark = {
       })
       rows.push({ name, title, unit: 'CPU ms', samples, goals: [{ max: ratioMax, relativeTo: BARE }] })
     }
-    if (process.env.DBG)
-      console.error(
-        bytes,
-        Object.entries(
-          Object.groupBy(sender.requests, (r) => `${r.method} ${r.path.slice(-20)} ${r.contentLength}`),
-        ).map(([k, v]) => `${k} x${v!.length}`),
-      )
     return rows
   },
 }

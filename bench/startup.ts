@@ -48,11 +48,6 @@ async function joinCost(contestant: string, { pid }: Workerd, port: number, room
     await visitor.does(() => waypost.join(room))
   }
   await sleep(SETTLE_MS)
-  if (process.env.DBG)
-    console.error(
-      visitor.requests.map((r) => `${r.method} ${r.path}`),
-      mainThreadMilliseconds(pid) - beforeMs,
-    )
   return mainThreadMilliseconds(pid) - beforeMs
 }
 

@@ -11,7 +11,6 @@ import { connect, type NodeOptions } from '../test/support/relay-client.ts'
 
 /** The parts of undici's request that are used here: https://github.com/nodejs/undici/blob/main/docs/docs/api/DiagnosticsChannel.md */
 export interface OutgoingRequest {
-  readonly method: string
   readonly path: string
   readonly contentLength: number | null
   addHeader(name: string, value: string): void
