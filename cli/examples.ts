@@ -1,6 +1,7 @@
 // The example applications that ship in the package for `npx waypost init` to copy.
 
-import { readdirSync } from 'node:fs'
+import { readdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
 /** The built file is one folder deeper than its source. */
@@ -8,5 +9,17 @@ const PATH = import.meta.url.endsWith('.ts') ? '../examples' : '../../examples'
 export const EXAMPLES_FOLDER = fileURLToPath(new URL(PATH, import.meta.url))
 
 export const EXAMPLES = readdirSync(EXAMPLES_FOLDER, { withFileTypes: true })
-  .filter((entry) => entry.isDirectory())
+  .filter((entry) => entry.isDirectory() && entry.name !== 'shared')
   .map(({ name }) => name)
+
+/** Returns the text of each file of a standalone app: the example's own files, and beside them those that it uses from examples/shared. */
+export function filesOf(example: string): ReadonlyMap<string, string> {
+  const read = (folder: string) =>
+    readdirSync(join(EXAMPLES_FOLDER, folder)).map(
+      (name) => [name, readFileSync(join(EXAMPLES_FOLDER, folder, name), 'utf8')] as const,
+    )
+  const own = read(example)
+  const isUsed = (name: string) => name === 'tsconfig.json' || own.join().includes(`../shared/${name}`)
+  const files = [...own, ...read('shared').filter(([name]) => isUsed(name))]
+  return new Map(files.map(([name, text]) => [name, text.replaceAll('../shared/', './')]))
+}

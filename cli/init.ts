@@ -1,28 +1,20 @@
 // `npx waypost init` creates a small, working application from one of the examples.
 
-import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, relative, resolve } from 'node:path'
 import { CommandError } from './command-error.ts'
 import { ensureDevVars } from './dev-vars.ts'
-import { EXAMPLES, EXAMPLES_FOLDER } from './examples.ts'
+import { EXAMPLES, filesOf } from './examples.ts'
 import { BUILT_EDGE } from './local-edge.ts'
 import { type PackageJson, type Project, readPackageJson } from './project.ts'
 import { INSTALL_SCRIPTS, npmInstall, OWN_PACKAGE, testedVersion } from './tools.ts'
 
 /** These tools are pinned to the versions that Waypost is tested with, because npm would choose older ones when it runs on an old Node. */
-const TOOLS = ['miniflare', 'node', 'vite', 'wrangler']
-
-/** The type declarations that a TypeScript example needs for each package that it imports. */
-const TYPES: Readonly<Record<string, readonly string[]>> = {
-  partyserver: ['@cloudflare/workers-types'],
-  react: ['@types/react', '@types/react-dom'],
-}
+const TOOLS = ['miniflare', 'node', 'typescript', 'vite', 'wrangler']
 
 /** The secrets that the examples' servers need. */
-const SECRETS: Readonly<Record<string, readonly string[]>> = {
+export const SECRETS: Readonly<Record<string, readonly string[]>> = {
   functions: ['JWT_SECRET'],
-  'live-audience': ['TOKEN_SECRET'],
-  'protected-room': ['TOKEN_SECRET'],
   workspace: ['TOKEN_SECRET', 'IDENTITY_SECRET', 'CHAT_PASSWORD'],
 }
 
@@ -34,22 +26,21 @@ export function init(project: Project, example: string): void {
     throw new CommandError(`There is no example "${example}".`, `Choose one of ${EXAMPLES.join(', ')}.`)
   const { folder } = project
   mkdirSync(folder, { recursive: true })
-  const source = join(EXAMPLES_FOLDER, example)
-  const taken = readdirSync(source).filter((name) => existsSync(join(folder, name)))
+  const files = filesOf(example)
+  const taken = [...files.keys()].filter((name) => existsSync(join(folder, name)))
   if (taken.length > 0)
     throw new CommandError(
-      `${taken.join(' and ')} would be replaced.`,
+      `${taken.join(', ')} would be replaced.`,
       'Choose a new folder: `npx waypost init my-app`.',
     )
-  cpSync(source, folder, { recursive: true })
-  const packages = packagesImportedBy(source)
-  const typescript = ['typescript', ...packages.flatMap((name) => TYPES[name] ?? [])]
-  writePackageJson(
-    project,
-    packages,
-    existsSync(join(source, 'tsconfig.json')) ? [...TOOLS, ...typescript] : TOOLS,
-  )
-  if (!project.hasWorker) writeWorkerConfig(project, source)
+  for (const [name, text] of files) writeFileSync(join(folder, name), text)
+  const packages = packagesImportedBy([...files.values()].join('\n'))
+  writePackageJson(project, packages, [
+    ...TOOLS,
+    ...(packages.includes('react') ? ['@types/react', '@types/react-dom'] : []),
+    ...(files.has('tsconfig.worker.json') ? ['@cloudflare/workers-types'] : []),
+  ])
+  if (!project.hasWorker) writeWorkerConfig(project, files.get('worker.ts'))
   if (example in SECRETS) ensureDevVars(folder, SECRETS[example])
   if (!existsSync(join(folder, '.gitignore')))
     writeFileSync(join(folder, '.gitignore'), `${IGNORED.join('\n')}\n`)
@@ -60,26 +51,24 @@ export function init(project: Project, example: string): void {
 }
 
 /**
- * Generates wrangler.json if the example in `source` has a Worker. The example does not include that file, because its bindings depend on
+ * Generates wrangler.json if the example has a Worker, whose source is `worker`. The example does not include that file, because its bindings depend on
  * the edge's features. Each class that the Worker defines is bound as a Durable Object.
  */
-export function writeWorkerConfig({ name, folder }: Pick<Project, 'name' | 'folder'>, source: string): void {
-  const main = ['worker.js', 'worker.ts'].find((file) => existsSync(join(source, file)))
-  if (main === undefined) return
+export function writeWorkerConfig({ name, folder }: Pick<Project, 'name' | 'folder'>, worker?: string): void {
+  if (worker === undefined) return
   const assets = { directory: 'dist', run_worker_first: ['/edge', '/edge/*', '/api/*', '/parties/*'] }
   const edge = JSON.parse(readFileSync(join(BUILT_EDGE, 'wrangler.json'), 'utf8'))
-  for (const [, own = ''] of readFileSync(join(source, main), 'utf8').matchAll(/^export class (\w+)/gm)) {
+  for (const [, own = ''] of worker.matchAll(/^export class (\w+)/gm)) {
     edge.durable_objects.bindings.push({ name: own, class_name: own })
     edge.exports[own] = { type: 'durable-object', storage: 'sqlite' }
   }
-  const config = { name, main, assets, ...edge }
+  const config = { name, main: 'worker.ts', assets, ...edge }
   writeFileSync(join(folder, 'wrangler.json'), `${JSON.stringify(config, null, 2)}\n`)
 }
 
-/** Returns the packages that an example imports, other than Waypost. */
-function packagesImportedBy(example: string): string[] {
-  const code = readdirSync(example).map((name) => readFileSync(join(example, name), 'utf8'))
-  const imports = code.join('\n').matchAll(/ from '((?:@[\w-]+\/)?[\w-]+)/g)
+/** Returns the packages that the code imports, other than Waypost. */
+function packagesImportedBy(code: string): string[] {
+  const imports = code.matchAll(/ from '((?:@[\w-]+\/)?[\w-]+)/g)
   return [...imports].map(([, name = '']) => name).filter((name) => name !== 'waypost')
 }
 

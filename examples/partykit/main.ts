@@ -1,45 +1,52 @@
 // An auction with two connections: bids go to the PartyKit server in worker.ts, and the chat goes from peer to peer.
 import { PartySocket } from 'partysocket'
 import { connect } from 'waypost'
+import { $, avatar, el, fail, guestName, lookOf, showError, showPeople, showStatus } from '../shared/ui.ts'
 import type { Standing } from './bid.ts'
 
-const name = `Guest ${Math.floor(Math.random() * 1000)}`
-const element = (id: string) => document.getElementById(id) as HTMLElement
+const name = guestName()
 
-function onSubmit(id: string, listener: (value: string) => void): void {
-  const form = element(id) as HTMLFormElement
-  form.addEventListener('submit', (event) => {
+function onSubmit(selector: string, listener: (value: string) => void) {
+  const form = $<HTMLFormElement>(selector)
+  form.onsubmit = (event) => {
     event.preventDefault()
     listener(String(new FormData(form).get('value')))
     form.reset()
-  })
-  form.querySelector('button')?.removeAttribute('disabled')
+  }
 }
 
-function log(text: string): void {
-  element('log').append(Object.assign(document.createElement('li'), { textContent: text }))
-}
-
+// The auction is a PartyKit room.
 const auction = new PartySocket({ host: location.host, party: 'auction', room: 'painting' })
-auction.addEventListener('message', ({ data }) => {
+const bidButton = $<HTMLButtonElement>('#bid button')
+auction.onmessage = ({ data }) => {
   const { highest, isRefused }: Standing = JSON.parse(data)
-  const standing = `The highest bid is ${highest.amount}, by ${highest.name}.`
-  element('standing').textContent = isRefused ? `Your bid was refused. ${standing}` : standing
-})
-onSubmit('bid', (amount) => auction.send(JSON.stringify({ name, amount: Number(amount) })))
-
-const waypost = await connect('/edge')
-const room = await waypost.join('painting')
-const chat = room.channel<string>('chat')
-chat.on('message', (line) => log(String(line)))
-onSubmit('chat', (text) => {
-  log(`You: ${text}`)
-  chat.send(`${name}: ${text}`).catch((error) => log(`Not sent: ${error.message}`))
-})
-
-function showCount(): void {
-  element('count').textContent = `${room.peers.length + 1} here`
+  $('#price').textContent = `$${highest.amount}`
+  $('#standing').textContent = `${isRefused ? 'Your bid was refused. ' : ''}Highest bid by ${highest.name}`
+  bidButton.disabled = false
 }
-room.on('join', showCount)
-room.on('leave', showCount)
-showCount()
+auction.onclose = () => {
+  $('#standing').textContent = 'Reconnecting to the auction…'
+  bidButton.disabled = true
+}
+onSubmit('#bid', (amount) => auction.send(JSON.stringify({ name, amount: Number(amount) })))
+
+// The chat is a Waypost room.
+const waypost = await connect('/edge').catch(fail)
+const room = await waypost.join('painting', { presence: { name } }).catch(fail)
+const chat = room.channel<string>('chat')
+chat.on('message', (text, { from }) => showMessage(lookOf(from.presence.name).name, text))
+onSubmit('#chat', (text) => {
+  showMessage('You', text, 'message own')
+  chat.send(text).catch(showError)
+})
+$<HTMLButtonElement>('#chat button').disabled = false
+
+function showMessage(from: string, text: string, className = 'message') {
+  $('#messages').append(el('li', className, avatar(from), el('small', '', from), el('p', '', text)))
+}
+
+const showRoom = () => showPeople([room, ...room.peers].map(({ presence }) => presence.name))
+for (const event of ['join', 'leave', 'update'] as const) room.on(event, showRoom)
+room.on('state', showStatus)
+showStatus(room.state)
+showRoom()

@@ -34,10 +34,11 @@ export function Cursors({ room }: { room: Room<Presence> | undefined }) {
     if (!element) return null
     const { name, color } = person(userId)
     return createPortal(
-      <div className="cursor" style={{ left: `${cursor.x * 100}%`, top: `${cursor.y * 100}%` }} aria-hidden>
-        <svg width="16" height="18" viewBox="0 0 16 18" aria-hidden="true">
-          <path d="M1 1l14 8-6.5 1.8L5 17z" fill={color} stroke="#fff" strokeLinejoin="round" />
-        </svg>
+      <div
+        className="cursor"
+        style={{ left: `${cursor.x * 100}%`, top: `${cursor.y * 100}%`, color }}
+        aria-hidden
+      >
         <span style={{ background: color }}>{name}</span>
       </div>,
       element,

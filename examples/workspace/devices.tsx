@@ -2,7 +2,7 @@
 import type { Waypost } from 'waypost'
 import { useDevices } from 'waypost/react'
 import { type Device, removeDevice } from 'waypost/users'
-import { api, Heading, Problem, timeOf, useAction } from './ui.tsx'
+import { api, Heading, Icon, Problem, timeOf, useAction } from './components.tsx'
 
 export function Devices({ waypost }: { waypost: Waypost }) {
   const [devices, { error, refresh }] = useDevices(waypost)
@@ -17,10 +17,11 @@ export function Devices({ waypost }: { waypost: Waypost }) {
         A device that you remove is signed out, and gets nothing new. It keeps what it already has.
       </Heading>
       <Problem error={removing.error ?? error} />
-      {devices === undefined && <p className="empty">Loading …</p>}
+      {devices === undefined && <p className="empty">Loading…</p>}
       <ul className="stack">
         {devices?.map((device) => (
           <li key={device.id} className="card row">
+            <Icon name="devices" />
             <span className="grow">
               <b>{device.name}</b>
               <br />

@@ -7,10 +7,10 @@ import { useEffect, useRef } from 'react'
 import type { Waypost } from 'waypost'
 import type { Member, Role, SharedDocument } from 'waypost/documents'
 import { useDocument } from 'waypost/react'
+import { Avatar, Heading, Problem, useAction } from './components.tsx'
 import { person, TEAM } from './team.ts'
-import { Avatar, Heading, Problem, useAction } from './ui.tsx'
 
-const SAVED = { memory: 'Saving …', device: 'Saved on this device', edge: 'Saved' }
+const SAVED = { memory: 'Saving…', device: 'Saved on this device', edge: 'Saved' }
 const ROLES = { admin: 'Owner', write: 'Can edit', read: 'Can read' }
 
 export function DocumentView({
@@ -28,7 +28,9 @@ export function DocumentView({
   const isClosed = state === 'closed'
   return (
     <>
-      <Heading title={title}>{isClosed ? 'Closed' : saved ? SAVED[saved] : 'Opening …'}</Heading>
+      <Heading title={title}>
+        {isClosed ? 'Closed' : saved ? SAVED[saved] : 'Opening…'} · End-to-end encrypted
+      </Heading>
       <Problem error={error} />
       {page && (
         <div className="document">
@@ -83,7 +85,7 @@ function Members({ page, members, isAdmin }: { page: SharedDocument; members: Me
             {isAdmin && role !== 'admin' && (
               <button
                 type="button"
-                className="danger"
+                className="quiet danger"
                 aria-label={`Remove ${person(userId).name}`}
                 disabled={isPending}
                 onClick={() => change(() => page.members.remove(id))}

@@ -2,8 +2,8 @@
 import { useEffect, useState } from 'react'
 import type { Contact, Room } from 'waypost'
 import { type FileTransfer, usePeers } from 'waypost/react'
+import { Empty, Heading, Icon, Problem } from './components.tsx'
 import { type Presence, person } from './team.ts'
-import { Heading, Problem } from './ui.tsx'
 
 interface Props {
   room: Room<Presence> | undefined
@@ -28,7 +28,7 @@ export function Files({ room, transfers, sendFile }: Props) {
         Send a file of any size to a device that is online. Interrupted transfers continue by themselves.
       </Heading>
       <form className="card row wrap" action={send}>
-        <input type="file" name="file" aria-label="File" required />
+        <input type="file" name="file" className="grow" aria-label="File" required />
         <select name="to" aria-label="Recipient" required>
           {peers.length === 0 && <option value="">Nobody else is online</option>}
           {peers.map(({ connectionId, userId, device }) => (
@@ -41,7 +41,7 @@ export function Files({ room, transfers, sendFile }: Props) {
           Send file
         </button>
       </form>
-      {transfers.length === 0 && <p className="empty">Files that you send or receive appear here.</p>}
+      {transfers.length === 0 && <Empty icon="files">Files that you send or receive appear here.</Empty>}
       <ul className="stack">
         {transfers.toReversed().map((transfer) => (
           <Transfer key={transfer.key} transfer={transfer} />
@@ -65,6 +65,7 @@ function Transfer({ transfer }: { transfer: FileTransfer }) {
   return (
     <li className="card stack">
       <div className="row wrap">
+        <Icon name="document" />
         <span className="grow">
           <b>{name}</b>
           <br />

@@ -3,8 +3,9 @@
 import { StrictMode, useState } from 'react'
 import { createRoot } from 'react-dom/client'
 import { useWaypost } from 'waypost/react'
+import { $ } from '../shared/ui.ts'
+import { Avatar, api, Problem, useAction } from './components.tsx'
 import { type Login, TEAM } from './team.ts'
-import { Avatar, api, Problem, useAction } from './ui.tsx'
 import { Workspace } from './workspace.tsx'
 
 // `npx waypost deploy` writes sw.js, with which the page starts without a network.
@@ -49,7 +50,7 @@ function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void })
   const isOver = (state === 'closed' || hasLoginEnded) && !signingOut.isPending
   return (
     <main className="welcome card stack">
-      <h1>{isOver ? 'You are signed out' : signingOut.isPending ? 'Signing out …' : 'Connecting …'}</h1>
+      <h1>{isOver ? 'You are signed out' : signingOut.isPending ? 'Signing out…' : 'Connecting…'}</h1>
       {!signingOut.isPending && <Problem error={signingIn.error ?? signingOut.error ?? error} />}
       {isRemoved && (
         <p className="muted">Signing in again deletes any changes that this device has not sent.</p>
@@ -71,7 +72,8 @@ function SignIn({ onSignedIn }: { onSignedIn(login: Login): void }) {
     <main className="welcome card stack">
       <h1>Sign in to Workspace</h1>
       <p className="muted">
-        Use a private window or another browser to be a second person, or a second device.
+        Chat, documents and files for your team, end-to-end encrypted. Open a private window to be a second
+        person.
       </p>
       {TEAM.map(({ id, name }) => (
         <button key={id} type="button" disabled={isPending} onClick={() => signIn(id)}>
@@ -86,7 +88,7 @@ function SignIn({ onSignedIn }: { onSignedIn(login: Login): void }) {
   )
 }
 
-createRoot(document.getElementById('root') as HTMLElement).render(
+createRoot($('#root')).render(
   <StrictMode>
     <App />
   </StrictMode>,

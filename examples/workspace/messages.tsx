@@ -3,8 +3,8 @@
 import { useEffect } from 'react'
 import type { Waypost, WaypostError } from 'waypost'
 import { useChannel, useContent, useDocument, useListener } from 'waypost/react'
+import { Composer, Heading, type Message, Messages, Problem, useAction } from './components.tsx'
 import { person } from './team.ts'
-import { Composer, Heading, type Message, Messages, Problem, useAction } from './ui.tsx'
 
 interface DirectMessage extends Message {
   /** The other person in the conversation. */

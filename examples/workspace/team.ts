@@ -20,5 +20,6 @@ export interface Login {
 /** What each tab shows to the others in the team's room. Who the user is comes from the token instead, so nobody can fake it. */
 export interface Presence {
   readonly device: string
+  readonly isTyping: boolean
   readonly cursor: { readonly anchor: string; readonly x: number; readonly y: number } | null
 }

@@ -1,17 +1,20 @@
 // The page of a user who is signed in. It opens what must stay open in every view: the team's room, the chat, direct messages and transfers.
 import { type ReactNode, useState } from 'react'
-import type { Room, Waypost } from 'waypost'
+import type { HandleState, Room, Waypost } from 'waypost'
 import { useDocument, useDocuments, usePeers, useRoom, useStatus, useTransfers } from 'waypost/react'
+import { STATUS } from '../shared/ui.ts'
 import { Chat } from './chat.tsx'
+import { type ActionState, Avatar, hrefOf, Icon, Problem, useRoute } from './components.tsx'
 import { Cursors } from './cursors.tsx'
 import { Devices } from './devices.tsx'
 import { DocumentView } from './document.tsx'
 import { Files } from './files.tsx'
 import { Conversation, useDirectMessages } from './messages.tsx'
 import { type Login, type Presence, person, TEAM } from './team.ts'
-import { type ActionState, Avatar, hrefOf, Problem, useRoute } from './ui.tsx'
 
 const device = matchMedia('(pointer: coarse)').matches ? 'phone' : 'computer'
+
+type View = 'chat' | 'files' | 'devices' | 'document' | 'messages'
 
 interface Props {
   waypost: Waypost
@@ -29,7 +32,7 @@ export function Workspace({ waypost, login, signOut, signingOut }: Props) {
   const messages = useDirectMessages(waypost, login.userId)
   const [transfers, sendFile] = useTransfers(room?.channel('files'))
   const offers = transfers.filter(({ from, state }) => from && state === 'offered').length
-  const link = (label: ReactNode, to: string, toTarget = '', count = 0) => (
+  const link = (label: ReactNode, to: View, toTarget = '', count = 0) => (
     <a
       key={to + toTarget}
       className="row"
@@ -37,23 +40,27 @@ export function Workspace({ waypost, login, signOut, signingOut }: Props) {
       aria-current={view === to && target === toTarget ? 'page' : undefined}
       onClick={() => setMenuOpen(false)}
     >
+      {to !== 'messages' && <Icon name={to} />}
       <span className="grow row">{label}</span>
       {count > 0 && <span className="badge">{count} new</span>}
     </a>
   )
   return (
     <div className="workspace">
-      <header className="top row">
+      <header className="bar">
         <button
           type="button"
-          className="menu"
+          className="menu quiet"
+          aria-label="Menu"
           aria-expanded={isMenuOpen}
           onClick={() => setMenuOpen(!isMenuOpen)}
         >
-          Menu {offers + messages.unread() > 0 && <span className="badge">{offers + messages.unread()}</span>}
+          <Icon name="menu" />{' '}
+          {offers + messages.unread() > 0 && <span className="badge">{offers + messages.unread()}</span>}
         </button>
-        <b className="brand grow">Workspace</b>
+        <b className="brand">Workspace</b>
         <ConnectionStatus waypost={waypost} state={state} />
+        <People room={room} me={login.userId} />
       </header>
       <nav aria-label="Workspace">
         {link('Team chat', 'chat')}
@@ -69,13 +76,14 @@ export function Workspace({ waypost, login, signOut, signingOut }: Props) {
           <b className="grow">{person(login.userId).name}</b>
           <button
             type="button"
+            className="quiet"
             disabled={signingOut.isPending}
             onClick={() => {
               setMenuOpen(false)
               signOut(false)
             }}
           >
-            {signingOut.isPending ? 'Signing out …' : 'Sign out'}
+            {signingOut.isPending ? 'Signing out…' : 'Sign out'}
           </button>
         </footer>
       </nav>
@@ -90,7 +98,7 @@ export function Workspace({ waypost, login, signOut, signingOut }: Props) {
             Try again
           </button>
         </Problem>
-        {view === 'chat' && <Chat chat={chat} status={chatStatus} me={login.userId} />}
+        {view === 'chat' && <Chat room={room} chat={chat} status={chatStatus} me={login.userId} />}
         {view === 'document' && (
           <DocumentView
             key={target}
@@ -109,20 +117,25 @@ export function Workspace({ waypost, login, signOut, signingOut }: Props) {
   )
 }
 
-const STATES = {
-  connecting: 'Connecting …',
-  connected: 'Online',
-  reconnecting: 'Offline',
-  closed: 'Disconnected',
-}
-
-function ConnectionStatus({ waypost, state }: { waypost: Waypost; state: keyof typeof STATES }) {
+function ConnectionStatus({ waypost, state }: { waypost: Waypost; state: HandleState }) {
   const [unsent = 0] = useStatus(waypost, (status) => status.unsent)
   return (
     <span role="status" className={`status ${state}`}>
-      {STATES[state]}
+      {STATUS[state]}
       {state !== 'connected' && unsent > 0 && ` · ${unsent} unsent`}
     </span>
+  )
+}
+
+function People({ room, me }: { room: Room<Presence> | undefined; me: string }) {
+  const userIds = [...new Set([me, ...usePeers(room, (peer) => peer.userId)])]
+  return (
+    <div className="people">
+      {userIds.map((userId) => (
+        <Avatar key={userId} userId={userId} />
+      ))}
+      <small>{userIds.length} here</small>
+    </div>
   )
 }
 
@@ -163,7 +176,7 @@ function DocumentLinks({
   link,
   onCreated,
 }: ReturnType<typeof usePages> & {
-  link(label: ReactNode, view: string, target: string): ReactNode
+  link(label: ReactNode, view: View, target: string): ReactNode
   onCreated(): void
 }) {
   const create = (form: FormData) => {
@@ -193,7 +206,9 @@ function DocumentLinks({
           maxLength={60}
           required
         />
-        <button type="submit">Add</button>
+        <button type="submit" className="quiet" aria-label="Add">
+          <Icon name="add" />
+        </button>
       </form>
     </>
   )

@@ -2,10 +2,11 @@
 // to be installed.
 
 import { execFile, spawn } from 'node:child_process'
-import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
+import { filesOf } from '../../cli/examples.ts'
 import { writeWorkerConfig } from '../../cli/init.ts'
 import { root } from '../../scripts/paths.ts'
 import { freePort } from '../support/local-edge.ts'
@@ -17,14 +18,15 @@ export class ExampleApp {
   readonly folder = mkdtempSync(join(tmpdir(), 'waypost-example-'))
 
   constructor(example: string) {
-    cpSync(join(root, 'examples', example), this.folder, { recursive: true })
+    const files = filesOf(example)
+    for (const [name, text] of files) this.write(name, text)
     this.write('package.json', JSON.stringify({ name: example, type: 'module' }))
     const modules = join(this.folder, 'node_modules')
     mkdirSync(modules)
     symlinkSync(root, join(modules, 'waypost'))
     for (const name of readdirSync(join(root, 'node_modules')).filter((each) => !each.startsWith('.')))
       symlinkSync(join(root, 'node_modules', name), join(modules, name))
-    writeWorkerConfig({ name: example, folder: this.folder }, this.folder)
+    writeWorkerConfig({ name: example, folder: this.folder }, files.get('worker.ts'))
   }
 
   write(name: string, text: string): void {

@@ -39,7 +39,7 @@ const shows = (page: Page, text: string) => page.getByText(text).waitFor()
 /** The development server and a deployment must route requests in the same way. */
 async function expectRoutes(): Promise<void> {
   expect(await (await ask('/hello/Ada', PAGE_LOAD)).text()).toContain('<h1>Hello, Ada</h1>')
-  expect(await (await ask('/rooms/7', PAGE_LOAD)).text()).toContain('<h1>Functions</h1>')
+  expect(await (await ask('/rooms/7', PAGE_LOAD)).text()).toContain('<title>Functions</title>')
   expect((await ask('/edge/health')).status).toBe(200)
   expect((await ask('/assets/missing-Ab3dEf9h.js')).status).toBe(404)
   expect((await ask('/api/missing', PAGE_LOAD)).status).toBe(404)
@@ -81,7 +81,7 @@ describe('waypost dev dist', () => {
     await page.setExtraHTTPHeaders({ 'Accept-Encoding': 'br' })
     const script = page.waitForResponse(/\/assets\/index-.*\.js$/)
     const start = await (await page.goto(server.url))?.allHeaders()
-    await shows(page, '1 here')
+    await shows(page, 'Online')
     expect(start).toMatchObject({
       'cache-control': 'public, max-age=0, must-revalidate',
       'content-encoding': 'br',
@@ -94,7 +94,7 @@ describe('waypost dev dist', () => {
       'content-encoding': 'br',
     })
     expect((await ask('/', { headers: { 'If-None-Match': start?.etag ?? '' } })).status).toBe(304)
-    await page.click('button')
+    await page.click('#login')
     await shows(page, 'You are ada.')
     expect(await (await page.goto(`${server.url}/hello/Ada`))?.allHeaders()).toMatchObject({
       'cache-control': 'public, max-age=0, s-maxage=3600',
@@ -133,7 +133,7 @@ describe('waypost dev dist', () => {
     await (await page.context().newCDPSession(page)).send('Network.clearBrowserCache')
     await server.stop()
     await page.goto(`${server.url}/rooms/7`)
-    await shows(page, 'The page has started.')
+    await shows(page, '1 here')
     await expect(page.goto(`${server.url}/api/me`)).rejects.toThrow('ERR_CONNECTION_REFUSED')
   })
 

@@ -1,7 +1,10 @@
-// Tests deploying the examples, as far as that is possible without a Cloudflare account. Run `npm run build` first.
+// Tests deploying the examples, as far as that is possible without a Cloudflare account, and sends a large file through the workspace.
+// Run `npm run build` first.
 
-import { readdirSync, readFileSync } from 'node:fs'
+import { spawnSync } from 'node:child_process'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { EXAMPLES } from '../../cli/examples.ts'
 import { root } from '../../scripts/paths.ts'
 import type { LongRunResult, LongRuns } from '../support/long-run.ts'
 import { ExampleApp } from './example-app.ts'
@@ -9,10 +12,9 @@ import { ExampleApp } from './example-app.ts'
 const COLD_START_RATIO_MAX = 1.5
 
 async function deployAll(): Promise<LongRunResult> {
-  const examples = readdirSync(join(root, 'examples')).filter((name) => !name.includes('.'))
   const faults: string[] = []
   const counts: Record<string, string> = {}
-  for (const example of examples) {
+  for (const example of EXAMPLES) {
     const app = new ExampleApp(example)
     try {
       await app.run('vite', 'build')
@@ -70,9 +72,18 @@ async function compareColdStarts(rounds: number): Promise<LongRunResult> {
   }
 }
 
+function sendLargeFile(megabytes: number): LongRunResult {
+  const args = [join(root, 'node_modules/vitest/vitest.mjs'), 'run', 'test/examples/workspace']
+  const env = { ...process.env, FILE_MB: `${megabytes}` }
+  const { status } = spawnSync(process.execPath, args, { cwd: root, env, stdio: 'inherit' })
+  return { faults: status === 0 ? [] : ['the tests of the workspace failed'], counts: { megabytes } }
+}
+
 export const runs: LongRuns = {
   /** Runs `npx waypost deploy dist --dry-run` for each example. */
   deploy: { run: deployAll },
   /** Runs `wrangler check startup`. `size` is the number of rounds. */
   startup: { size: 5, run: compareColdStarts },
+  /** Runs the tests of the workspace with a file of `size` megabytes. */
+  file: { size: 200, run: sendLargeFile },
 }

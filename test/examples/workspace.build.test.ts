@@ -4,17 +4,17 @@
 
 import { createHash, randomBytes } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
-import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { newSecret } from '../../cli/dev-vars.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
+import { expectAccessible } from './accessibility.ts'
 import { ExampleApp } from './example-app.ts'
 
-const FILE_BYTES = 200_000_000
-const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
+/** `npm run test:long -- examples` sends a larger file. A tenth of it must exceed the two parts of 4 MiB that a reload can lose. */
+const FILE_MB = Number(process.env.FILE_MB ?? 100)
 
 interface Device {
   readonly page: Page
@@ -91,19 +91,7 @@ async function goOnline(device: Device): Promise<void> {
   await hasStatus(device, 'Online')
 }
 
-/** Checks accessibility and width in both themes. Set WAYPOST_SCREENSHOTS to a folder to see the pages. */
-async function looksRight({ page }: Device, name: string): Promise<void> {
-  await page.evaluate(AXE)
-  for (const colorScheme of ['dark', 'light'] as const) {
-    await page.emulateMedia({ colorScheme })
-    const folder = process.env.WAYPOST_SCREENSHOTS
-    if (folder) await page.screenshot({ path: join(folder, `${name}-${colorScheme}.png`) })
-    const violations =
-      'axe.run().then(({ violations }) => violations.map(({ id, nodes }) => id + " " + nodes[0].html))'
-    expect.soft(await page.evaluate(violations)).toEqual([])
-  }
-  expect(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth)).toBe(true)
-}
+const looksRight = ({ page }: Device, name: string) => expectAccessible(page, name)
 
 it('shows the chat history to devices that sign in later, and cursors at the same message on any screen', async () => {
   adaLaptop = await signIn('Ada', 1280)
@@ -113,7 +101,7 @@ it('shows the chat history to devices that sign in later, and cursors at the sam
   ;[adaPhone, bobPhone] = [await signIn('Ada', 390), await signIn('Bob', 390)]
   for (const device of devices)
     for (const text of ['Welcome, everyone', 'Glad to be here']) await shows(device, text)
-  expect(await bobPhone.page.locator('.message p').allTextContents()).toEqual([
+  expect(await bobPhone.page.locator('.post p').allTextContents()).toEqual([
     'Welcome, everyone',
     'Glad to be here',
   ])
@@ -234,12 +222,12 @@ it("signs Ada's phone out in all its tabs, and finds her data again at the next 
   await adaPhone.page.close()
 })
 
-it('resumes a file of 200 MB after an outage and after a reload of the recipient', {
+it(`resumes a file of ${FILE_MB} MB after an outage and after a reload of the recipient`, {
   timeout: 600_000,
 }, async () => {
   const sha256 = (bytes: Buffer) => createHash('sha256').update(bytes).digest('hex')
   const path = join(app.folder, 'film.bin')
-  writeFileSync(path, randomBytes(FILE_BYTES))
+  writeFileSync(path, randomBytes(FILE_MB * 1_000_000))
   const progress = () =>
     bobLaptop.page.getByRole('progressbar').evaluate((bar: HTMLProgressElement) => bar.value)
   const reaches = (fraction: number) =>
@@ -279,6 +267,11 @@ it('asks Ada to sign in again once her login has ended, and keeps her data', asy
   await hasStatus(adaLaptop, 'Online')
   await goTo(adaLaptop, 'Bob')
   await shows(adaLaptop, 'Lunch at noon?')
+})
+
+it('tells a visitor of the dashboard that the edge is closed', async () => {
+  await adaLaptop.page.goto(`${server.url}/edge/`)
+  await adaLaptop.page.getByText('This edge is closed').waitFor()
 })
 
 it('has thrown no error in any page', () => expect(pageErrors).toEqual([]))

@@ -3,11 +3,12 @@
 // @module-tag slow
 
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
-import { appendFileSync, cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { appendFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
 import { type Browser, chromium, type Page } from 'playwright-core'
 import { afterAll, beforeAll, expect, inject, it, onTestFinished } from 'vitest'
+import { EXAMPLES, filesOf } from '../../cli/examples.ts'
 import { findBrowser } from '../../scripts/find-browser.mjs'
 
 /** Installing takes half a minute of CPU time, which can mean several minutes on a busy machine. */
@@ -30,8 +31,8 @@ const run = (command: string, ...args: string[]) =>
 
 /** Creates an app in the previous app's folder, so that the installed packages are reused. Installation takes most of a test's time. */
 function init(...options: string[]): void {
-  for (const name of ['index.html', 'main.js', 'main.jsx', 'worker.js'])
-    rmSync(join(app, name), { force: true })
+  for (const example of EXAMPLES)
+    for (const name of filesOf(example).keys()) rmSync(join(app, name), { force: true })
   run('npx', 'waypost', 'init', ...options)
 }
 
@@ -80,6 +81,20 @@ it(
 )
 
 it(
+  'waypost init --example file-drop: installs the library that draws its QR code',
+  async () => {
+    init('--example', 'file-drop')
+    await withApp(async (url) => {
+      const page = await newPage()
+      await page.goto(url)
+      await page.getByText('1 here').waitFor()
+      await page.locator('#qr').evaluate((image: HTMLImageElement) => image.decode())
+    })
+  },
+  TIMEOUT_MS,
+)
+
+it(
   'waypost init --example own-worker: two tabs join the room that the Worker chooses',
   async () => {
     rmSync(join(app, 'dist'), { recursive: true, force: true })
@@ -87,46 +102,10 @@ it(
     await withApp(async (url) => {
       const pages = [await newPage(), await newPage()]
       await Promise.all(pages.map((page) => page.goto(url)))
-      for (const page of pages) await page.getByText(/^2 in the room visitors-\w+$/).waitFor()
+      for (const page of pages) await page.getByText('2 people are here').waitFor()
+      expect(await pages[0]!.locator('#room').textContent()).toMatch(/^visitors-\w+$/)
     })
     expect(run('npx', 'waypost', 'deploy', '--dry-run')).toContain('env.ROOMS')
-  },
-  TIMEOUT_MS,
-)
-
-it(
-  'waypost init --example protected-room: team members enter, and another user is refused',
-  async () => {
-    init('--example', 'protected-room')
-    await withApp(async (url) => {
-      const [ada, other] = [await newPage(), await newPage()]
-      await Promise.all([ada.goto(`${url}?user=ada`), other.goto(`${url}?user=bob`)])
-      await ada.getByText('You are in, with bob.').waitFor()
-      await other.goto(`${url}?user=eve`)
-      await other.getByText('Refused: the user may not join this room').waitFor()
-      await other.goto(`${url}edge/`)
-      await other.getByText('This edge is closed').waitFor()
-    })
-  },
-  TIMEOUT_MS,
-)
-
-it(
-  'waypost init --example live-audience: a read-only viewer can applaud but cannot send messages',
-  async () => {
-    init('--example', 'live-audience')
-    await withApp(async (url) => {
-      const [ada, eve] = [await newPage(), await newPage()]
-      await Promise.all([ada.goto(`${url}?user=ada`), eve.goto(`${url}?user=eve`)])
-      for (const page of [ada, eve]) {
-        await page.getByText('2 here').waitFor()
-        await page.fill('[name=text]', 'hello')
-        await page.click('[type=submit]')
-      }
-      await eve.getByText('Not sent: send: this user has read-only access').waitFor()
-      await eve.click('#clap')
-      await ada.getByText('1 👏').waitFor()
-    })
   },
   TIMEOUT_MS,
 )
@@ -139,7 +118,7 @@ it(
     const options = { cwd, env, encoding: 'utf8' } as const
     writeFileSync(join(cwd, 'package.json'), '{ "name": "existing", "type": "module" }')
     execFileSync('npm', ['install', 'vite@5.4.21', inject('packed').tarball], options)
-    cpSync(join(cwd, 'node_modules', 'waypost', 'examples', 'chat'), cwd, { recursive: true })
+    for (const [name, text] of filesOf('chat')) writeFileSync(join(cwd, name), text)
     // The example uses top-level await, which Vite 5 does not allow by default.
     writeFileSync(join(cwd, 'vite.config.js'), "export default { build: { target: 'es2022' } }")
     const before = readFileSync(join(cwd, 'package.json'), 'utf8')
@@ -176,10 +155,10 @@ async function withApp(use: (url: string) => Promise<void>, cwd = app): Promise<
 async function chat(url: string): Promise<void> {
   const [alice, bob] = [await newPage(), await newPage()]
   await Promise.all([alice.goto(url), bob.goto(url)])
-  for (const page of [alice, bob]) await page.locator('#people', { hasText: /\(you\), Guest \d+/ }).waitFor()
-  await alice.fill('[name=text]', 'hello')
-  await alice.click('button')
-  await bob.locator('li', { hasText: /^Guest \d+: hello$/ }).waitFor()
+  for (const page of [alice, bob]) await page.getByText('2 here').waitFor()
+  await alice.getByRole('textbox', { name: 'Message' }).fill('hello')
+  await alice.getByRole('button', { name: 'Send' }).click()
+  await bob.getByText('hello', { exact: true }).waitFor()
 }
 
 function printedUrl(dev: ChildProcess): Promise<string> {

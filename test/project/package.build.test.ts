@@ -124,9 +124,17 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
     checkTypes(consumer, 'use.ts')
   })
 
-  it.skipIf(!exists('examples/compute'))('can be bundled by Vite into a page with a Web Worker', async () => {
-    const app = new ExampleApp('compute')
+  it.skipIf(!exists('client/compute'))('can be bundled by Vite into a page with a Web Worker', async () => {
+    const app = new ExampleApp('chat')
     onTestFinished(() => app.remove())
+    app.write('tasks.ts', `import { serve } from 'waypost/compute/worker'\nserve({ double: (n) => 2 * n })`)
+    app.write(
+      'main.ts',
+      `import { connect } from 'waypost'
+      import { openCompute } from 'waypost/compute'
+      const worker = () => new Worker(new URL('./tasks.ts', import.meta.url), { type: 'module' })
+      await openCompute(await (await connect('/edge')).join('tasks'), { worker })`,
+    )
     expect(await app.run('vite', 'build')).toMatch(/tasks-[\w-]+\.js/)
   })
 

@@ -1,0 +1,49 @@
+// A shared rich-text editor. It keeps working offline, and the edge stores the text without being able to read it.
+import { Editor } from '@tiptap/core'
+import Collaboration from '@tiptap/extension-collaboration'
+import Caret from '@tiptap/extension-collaboration-caret'
+import StarterKit from '@tiptap/starter-kit'
+import { connect } from 'waypost'
+import { openDocument } from 'waypost/documents'
+import { $, copyLink, fail, guestName, lookOf, secretInUrl, showPeople, showStatus } from '../shared/ui.ts'
+
+const SAVED = { memory: 'Saving…', device: 'Saved on this device', edge: 'Saved' }
+const password = secretInUrl() // Browsers never send the part after the # to a server.
+$('#invite').onclick = copyLink
+
+// Everyone who uses this browser shares this identity. With logins, pass `{ name: user.id, secret }` instead.
+const waypost = await connect('/edge', { identity: 'guest' }).catch(fail)
+const notes = await openDocument(waypost, 'notes', { password }).catch(fail)
+
+const editor = new Editor({
+  element: $('#editor'),
+  editorProps: { attributes: { role: 'textbox', 'aria-label': 'Notes', 'aria-multiline': 'true' } },
+  extensions: [
+    StarterKit.configure({ undoRedo: false }), // Collaboration has its own undo.
+    Collaboration.configure({ document: notes.doc }),
+    Caret.configure({ provider: notes, user: lookOf(guestName()) }),
+  ],
+})
+
+const FORMATS = {
+  bold: () => editor.chain().focus().toggleBold().run(),
+  italic: () => editor.chain().focus().toggleItalic().run(),
+  heading: () => editor.chain().focus().toggleHeading({ level: 2 }).run(),
+  bulletList: () => editor.chain().focus().toggleBulletList().run(),
+}
+for (const [name, toggle] of Object.entries(FORMATS)) {
+  const button = $(`[name=${name}]`)
+  button.onclick = toggle
+  editor.on('transaction', () => button.setAttribute('aria-pressed', `${editor.isActive(name)}`))
+}
+$<HTMLFieldSetElement>('fieldset').disabled = false
+
+function render() {
+  showStatus(notes.state, notes.error)
+  showPeople([...notes.awareness.getStates().values()].map(({ user }) => user?.name))
+  $('#saved').textContent = SAVED[notes.saved]
+}
+notes.on('state', render)
+notes.on('status', render)
+notes.awareness.on('change', render)
+render()

@@ -1,0 +1,37 @@
+// A page that uses the edge and its own server functions (functions.ts). Once it is deployed, it also starts without a network.
+import { connect } from 'waypost'
+import { $, el, fail, guestName, showError, showPeople, showStatus } from '../shared/ui.ts'
+
+// `npx waypost deploy` writes sw.js.
+if (import.meta.env.PROD) navigator.serviceWorker?.register('/sw.js')
+
+async function call(path: string, init: RequestInit) {
+  const response = await fetch(path, init)
+  if (!response.ok) throw new Error(await response.text())
+  return response
+}
+
+async function logIn() {
+  const token = await (await call('/auth/login', { method: 'POST' })).text()
+  const { user } = await (await call('/api/me', { headers: { Authorization: `Bearer ${token}` } })).json()
+  $('#user').textContent = `You are ${user}.`
+}
+
+async function resize(body: File) {
+  const src = URL.createObjectURL(await (await call('/api/thumbnail', { method: 'POST', body })).blob())
+  $('#thumbnail').replaceChildren(Object.assign(el('img', ''), { src, alt: `Thumbnail of ${body.name}` }))
+}
+
+const image = $<HTMLInputElement>('#image')
+$('#login').onclick = () => logIn().catch(showError)
+$('#choose').onclick = () => image.click()
+image.onchange = () => image.files?.[0] && resize(image.files[0]).catch(showError)
+showPeople([guestName()])
+
+const waypost = await connect('/edge').catch(fail)
+const room = await waypost.join('visitors', { presence: { name: guestName() } }).catch(fail)
+const showRoom = () => showPeople([room, ...room.peers].map(({ presence }) => presence.name))
+for (const event of ['join', 'leave', 'update'] as const) room.on(event, showRoom)
+room.on('state', showStatus)
+showStatus(room.state)
+showRoom()

@@ -1,0 +1,20 @@
+// Shows the visitors from your country. Your own Worker (worker.ts) chooses the room.
+import { connect } from 'waypost'
+import { $, avatar, fail, guestName, showStatus } from '../shared/ui.ts'
+
+const response = await fetch('/api/room').catch(fail)
+if (!response.ok) fail(new Error(`The Worker answered with status ${response.status}.`))
+const roomName = await response.text()
+$('#room').textContent = roomName
+
+const waypost = await connect('/edge').catch(fail)
+const room = await waypost.join(roomName, { presence: { name: guestName() } }).catch(fail)
+
+function render() {
+  const everyone = [room, ...room.peers]
+  showStatus(room.state, room.error)
+  $('#faces').replaceChildren(...everyone.slice(0, 20).map(({ presence }) => avatar(presence.name)))
+  $('#count').textContent = everyone.length === 1 ? 'Only you are here' : `${everyone.length} people are here`
+}
+for (const event of ['join', 'leave', 'update', 'state'] as const) room.on(event, render)
+render()

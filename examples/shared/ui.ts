@@ -1,0 +1,101 @@
+// Small helpers for the page: guest names, avatars, the connection status and the invite button. None of them touches the network.
+import type { HandleState } from 'waypost'
+
+/** Returns the element that matches a selector, and throws if there is none. */
+export function $<Type extends Element = HTMLElement>(selector: string, parent: ParentNode = document): Type {
+  const element = parent.querySelector<Type>(selector)
+  if (element === null) throw new Error(`The page has no ${selector}.`)
+  return element
+}
+
+/** Creates an element. Strings become text and never HTML, so it is safe to pass what a peer has sent. */
+export function el<Tag extends keyof HTMLElementTagNameMap>(
+  tag: Tag,
+  className: string,
+  ...children: (Node | string)[]
+) {
+  const element = Object.assign(document.createElement(tag), { className })
+  element.append(...children)
+  return element
+}
+
+const MOODS = ['Brave', 'Calm', 'Clever', 'Curious', 'Happy', 'Jolly', 'Lucky', 'Quick', 'Sunny', 'Witty']
+const ANIMALS = { Fox: '🦊', Frog: '🐸', Koala: '🐨', Lion: '🦁', Owl: '🦉', Panda: '🐼', Whale: '🐳' }
+const COLORS = ['#1971c2', '#c2255c', '#6741d9', '#0b7285', '#c2410c', '#087f5b', '#9c36b5']
+
+/** Returns a name such as "Curious Fox", which this tab keeps across reloads. */
+export function guestName(): string {
+  const pick = (words: string[]) => words[Math.floor(Math.random() * words.length)]
+  sessionStorage.guest ??= `${pick(MOODS)} ${pick(Object.keys(ANIMALS))}`
+  return sessionStorage.guest
+}
+
+/** Derives a color and a face from a name, so that all peers agree on them. A peer can send anything as its name. */
+export function lookOf(given: unknown) {
+  const name = typeof given === 'string' && given.trim() ? given.trim().slice(0, 30) : 'Guest'
+  const animal = Object.keys(ANIMALS).findIndex((word) => name.endsWith(` ${word}`))
+  const hash = [...name].reduce((sum, letter) => sum + letter.charCodeAt(0), 0)
+  const color = COLORS[animal >= 0 ? animal : hash % COLORS.length] as string
+  return { name, color, face: Object.values(ANIMALS)[animal] ?? ([...name][0] as string) }
+}
+
+export function avatar(given: unknown): HTMLElement {
+  const { name, color, face } = lookOf(given)
+  const element = Object.assign(el('span', 'avatar', face), { title: name, role: 'img', ariaLabel: name })
+  element.style.backgroundColor = color
+  return element
+}
+
+export function showPeople(names: unknown[]): void {
+  $('#people').replaceChildren(...names.slice(0, 4).map(avatar), el('small', '', `${names.length} here`))
+}
+
+export const STATUS: Record<HandleState, string> = {
+  connecting: 'Connecting…',
+  connected: 'Online',
+  reconnecting: 'Offline',
+  closed: 'Disconnected',
+}
+
+export function showStatus(state: HandleState, error?: Error): void {
+  Object.assign($('#status'), { className: `status ${state}`, textContent: STATUS[state] })
+  showError(error)
+}
+
+/** Shows an error above the page. Without one, it clears the previous error. */
+export function showError(error?: Error): void {
+  const reload = Object.assign(el('button', '', 'Reload'), { onclick: () => location.reload() })
+  $('#error').replaceChildren(...(error ? [el('span', 'grow sentence', error.message), reload] : []))
+}
+
+/** Shows an error after which the page cannot continue, and throws it again. */
+export function fail(error: Error): never {
+  showStatus('closed', error)
+  throw error
+}
+
+/**
+ * Returns the random secret after the # in the page's address, and creates one if there is none. The browser remembers its own secret, so
+ * a second tab gets the same one.
+ */
+export function secretInUrl(): string {
+  const bytes = crypto.getRandomValues(new Uint8Array(16))
+  localStorage.secret ??= Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('')
+  history.replaceState(null, '', location.hash || `#${localStorage.secret}`)
+  window.onhashchange = () => location.reload()
+  return location.hash.slice(1)
+}
+
+/** Handles a click on an invite button, by copying the page's address. */
+export async function copyLink({ currentTarget }: { currentTarget: EventTarget | null }): Promise<void> {
+  const button = currentTarget as HTMLElement
+  try {
+    await navigator.clipboard.writeText(location.href)
+  } catch {
+    // The clipboard needs HTTPS and the user's permission.
+    return void prompt('Copy this link:', location.href)
+  }
+  button.dataset.label ??= button.textContent
+  button.textContent = 'Copied'
+  setTimeout(() => button.replaceChildren(button.dataset.label ?? ''), 2000)
+}

@@ -1,0 +1,104 @@
+// A video call for a few people. Everyone who has the page's link can join.
+import { connect, type Room } from 'waypost'
+import {
+  $,
+  avatar,
+  copyLink,
+  el,
+  fail,
+  guestName,
+  lookOf,
+  secretInUrl,
+  showError,
+  showPeople,
+  showStatus,
+} from '../shared/ui.ts'
+
+interface Presence {
+  name: string
+  isMuted: boolean
+  isHidden: boolean
+}
+
+const roomName = `call-${secretInUrl()}`
+const nameInput = $<HTMLInputElement>('#name')
+const joinButton = $<HTMLButtonElement>('#join')
+nameInput.value = guestName()
+$('#invite').onclick = copyLink
+
+$('form').onsubmit = async (event) => {
+  event.preventDefault()
+  joinButton.disabled = true
+  await join().catch(showError)
+  joinButton.disabled = false
+}
+
+async function join() {
+  if (!isSecureContext) throw new Error('The camera works only over HTTPS, or on localhost.')
+  const camera = await navigator.mediaDevices.getUserMedia({ audio: true, video: true })
+  showStatus('connecting')
+  const room = await connect('/edge')
+    .then((waypost) => waypost.join<Presence>(roomName, { presence: { name: nameInput.value } }))
+    .catch((error) => {
+      for (const track of camera.getTracks()) track.stop()
+      return fail(error)
+    })
+  room.addMedia(camera) // Peers who join later get the stream too.
+
+  Object.assign($<HTMLVideoElement>('video', tileOf('me')), { srcObject: camera, muted: true })
+  room.on('media', (stream, { from }) => {
+    $<HTMLVideoElement>('video', tileOf(from.connectionId)).srcObject = stream
+  })
+  room.on('leave', ({ connectionId }) => tileOf(connectionId).remove())
+  for (const event of ['join', 'leave', 'update', 'presence'] as const) room.on(event, () => render(room))
+  room.on('state', showStatus)
+
+  // A disabled track sends silence or black. Presence tells the others why.
+  function update(changes: Partial<Presence>) {
+    room.updatePresence(changes)
+    for (const track of camera.getAudioTracks()) track.enabled = !room.presence.isMuted
+    for (const track of camera.getVideoTracks()) track.enabled = !room.presence.isHidden
+  }
+  $('#mute').onclick = () => update({ isMuted: !room.presence.isMuted })
+  $('#camera').onclick = () => update({ isHidden: !room.presence.isHidden })
+  $('#leave').onclick = () => room.close().then(() => location.reload())
+
+  for (const part of ['form', '#tiles', 'footer']) $(part).toggleAttribute('hidden')
+  $('#mute').focus()
+  showStatus(room.state)
+  render(room)
+}
+
+function render(room: Room<Presence>) {
+  const everyone = [{ connectionId: 'me', presence: room.presence }, ...room.peers]
+  showPeople(everyone.map(({ presence }) => presence.name))
+  for (const { connectionId, presence } of everyone) {
+    const tile = tileOf(connectionId)
+    $('.avatar', tile).replaceWith(avatar(presence.name))
+    $('video', tile).style.opacity = presence.isHidden ? '0' : '1'
+    $('figcaption', tile).textContent = lookOf(presence.name).name + (presence.isMuted ? ' · muted' : '')
+  }
+  const { isMuted, isHidden } = room.presence
+  Object.assign($('#mute'), { textContent: isMuted ? 'Unmute' : 'Mute', className: isMuted ? 'off' : '' })
+  Object.assign($('#camera'), {
+    textContent: isHidden ? 'Start video' : 'Stop video',
+    className: isHidden ? 'off' : '',
+  })
+}
+
+/** Returns a person's tile, and creates it the first time. */
+function tileOf(connectionId: string): HTMLElement {
+  const existing = document.getElementById(`tile-${connectionId}`)
+  if (existing) return existing
+  const note = el('p', '', 'Connecting…')
+  const video = Object.assign(el('video', ''), {
+    autoplay: true,
+    playsInline: true,
+    onplaying: () => note.remove(),
+  })
+  // Unlike messages, audio and video cannot take the edge's relay.
+  setTimeout(() => note.replaceChildren('No video yet. This network may need a TURN server.'), 10_000)
+  const tile = el('figure', 'tile', avatar(''), note, video, el('figcaption', ''))
+  tile.id = `tile-${connectionId}`
+  return $('#tiles').appendChild(tile)
+}
