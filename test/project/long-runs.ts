@@ -1,8 +1,9 @@
-// Runs all budget tests, including the slow ones that `npm test` skips.
+// Runs all budget tests, including the slow ones that `npm test` skips, and follows the tutorial in a browser.
 
 import { spawnSync } from 'node:child_process'
 import { root } from '../../scripts/paths.ts'
 import type { LongRuns } from '../support/long-run.ts'
+import { followTutorial } from './follow-tutorial.ts'
 
 export const runs: LongRuns = {
   budgets: {
@@ -11,6 +12,12 @@ export const runs: LongRuns = {
       const { status, error } = spawnSync(process.execPath, args, { cwd: root, stdio: 'inherit' })
       if (error) throw error
       return { faults: status === 0 ? [] : ['A budget test failed.'], counts: {} }
+    },
+  },
+  tutorial: {
+    async run() {
+      await followTutorial()
+      return { faults: [], counts: {} }
     },
   },
 }
