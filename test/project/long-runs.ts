@@ -3,7 +3,6 @@
 import { spawnSync } from 'node:child_process'
 import { root } from '../../scripts/paths.ts'
 import type { LongRuns } from '../support/long-run.ts'
-import { followTutorial } from './follow-tutorial.ts'
 
 export const runs: LongRuns = {
   budgets: {
@@ -16,6 +15,7 @@ export const runs: LongRuns = {
   },
   tutorial: {
     async run() {
+      const { followTutorial } = await import('./follow-tutorial.ts')
       await followTutorial()
       return { faults: [], counts: {} }
     },
