@@ -69,16 +69,6 @@ export async function admissionContext(env: Env): Promise<AdmissionContext> {
   }
 }
 
-/** Runs the suite's self-test while the isolate starts. If the test fails, the first request runs it again and reports the error. */
-export function prepareSuite(): void {
-  nativeSuite().then(
-    (tested) => {
-      suite ??= tested
-    },
-    () => {},
-  )
-}
-
 async function nativeSuite(): Promise<PlatformSuite> {
   try {
     return await platformSuite(subtle)

@@ -13,7 +13,6 @@ import { untilTomorrowMs } from '../../protocol/core/edge/budget/machine.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import { memoized, problemsIn } from '../../protocol/core/edge/settings/setting-types.ts'
 import { checkAccess } from './access/route-access.ts'
-import { prepareSuite } from './admission-context.ts'
 import { completeAudit } from './audit.ts'
 import type { Authorize, Edge, EdgeContext, EdgeFeature, Env, Exchange, Route } from './feature.ts'
 import { firstRefusal } from './feature.ts'
@@ -29,6 +28,7 @@ import { isUpgrade, Misconfigured, refuse, setSocketRefusal, Unavailable } from 
 import { networkName } from './schema.ts'
 import { settings, turnProblem } from './settings/settings.ts'
 import { checkBody, checkParameters } from './validation.ts'
+import { rehearseJoin, WARM_UP_ENV } from './warm-up.ts'
 
 /**
  * The checks that every request must pass, cheapest first. The first refusal ends the request. Load shedding runs before and after this
@@ -110,13 +110,20 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
 }
 
 /**
- * An isolate has a second to start, but a request on the Free plan has only 10 ms of CPU. We therefore build hono's router and compile the
- * settings parsers at startup, instead of during the first request.
+ * An isolate has a second to start, but a request on the Free plan has only 10 ms of CPU. We therefore build hono's router, and compile the
+ * settings parsers and the code of a join at startup, instead of during the first request.
  */
 function warmUp(app: Hono<Edge>, checkSettings: (env: Env) => unknown): void {
   app.router.match('GET', '/')
-  checkSettings({ PASS_SECRET: 'A'.repeat(43) } as Env)
-  prepareSuite()
+  checkSettings(WARM_UP_ENV)
+  // If the rehearsal fails, for example because the runtime lacks an algorithm, the first real join fails too and reports the cause.
+  rehearseJoin(serveUnmeasured).catch(() => {})
+}
+
+/** Checks and handles a request without counting, logging or auditing it. */
+export async function serveUnmeasured(c: EdgeContext, route: Route): Promise<Response> {
+  const refusal = await firstRefusal(REQUEST_CHECKS, (each) => each(c))
+  return refusal ?? (await checkRoute(c, route)) ?? route.handler(c)
 }
 
 function applyFeatureFilters(c: EdgeContext): Promise<Response | undefined> {
