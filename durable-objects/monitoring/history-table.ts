@@ -5,7 +5,7 @@ import { and, eq, gte, lt, max } from 'drizzle-orm'
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import { addMetrics, type Metrics } from '../../protocol/core/edge/metrics.ts'
 import { RETENTION_MS, type StepMs } from '../../protocol/monitoring/limits.ts'
-import type { Tables } from '../core/tables.ts'
+import { type Tables, upsert } from '../core/tables.ts'
 import { history } from './schema.ts'
 
 export const startOf = (atMs: number, stepMs: number) => atMs - (atMs % stepMs)
@@ -14,6 +14,9 @@ type Row = typeof history.$inferSelect
 
 export class HistoryTable {
   readonly #tables: Tables
+  #upsert: ReturnType<typeof upsert> | undefined
+  /** The start of the latest hour in which `rollUp` has run. No more minutes can finish until the next hour. */
+  #checkedHourMs = 0
 
   constructor(tables: Tables) {
     this.#tables = tables
@@ -31,16 +34,15 @@ export class HistoryTable {
     const isRow = and(eq(history.stepMs, stepMs), eq(history.atMs, atMs), eq(history.network, network))
     const before = db.select().from(history).where(isRow).get()
     const set = { counts: addMetrics(before?.counts ?? {}, counts), gauges: sample(before?.gauges ?? null) }
-    const target = [history.stepMs, history.atMs, history.network]
-    db.insert(history)
-      .values({ stepMs, atMs, network, ...set })
-      .onConflictDoUpdate({ target, set })
-      .run()
+    this.#upsert ??= upsert(db, history, history.stepMs, history.atMs, history.network)
+    this.#upsert.run({ stepMs, atMs, network, ...set })
   }
 
   /** Rolls up the minutes of finished hours and deletes expired rows. Returns false if there was nothing to roll up. */
   rollUp(nowMs: number): boolean {
-    const finished = this.rows(MINUTE_MS, this.#rolledUpUntilMs(), startOf(nowMs, HOUR_MS))
+    if (this.#checkedHourMs === startOf(nowMs, HOUR_MS)) return false
+    this.#checkedHourMs = startOf(nowMs, HOUR_MS)
+    const finished = this.rows(MINUTE_MS, this.#rolledUpUntilMs(), this.#checkedHourMs)
     if (finished.length === 0) return false
     for (const [hourMs, counts] of grouped(finished, HOUR_MS))
       for (const stepMs of [HOUR_MS, DAY_MS]) this.add({ stepMs, network: '' }, hourMs, counts)

@@ -10,7 +10,7 @@ import {
   type SourceKind,
   type SourceState,
 } from '../../protocol/core/edge/metrics.ts'
-import type { Tables } from '../core/tables.ts'
+import { type Tables, upsert } from '../core/tables.ts'
 import type { Backlog, SourceRow } from './backlog.ts'
 import { sources } from './schema.ts'
 
@@ -34,6 +34,7 @@ export function sumCacheMs({ sources: count = 0 }: Metrics): number {
 export class SourceTable {
   readonly #tables: Tables
   readonly #backlog: Backlog
+  #upsert: ReturnType<typeof upsert> | undefined
 
   constructor(tables: Tables, backlog: Backlog) {
     this.#tables = tables
@@ -43,9 +44,9 @@ export class SourceTable {
   put(id: RowId, state: SourceState, nowMs: number): void {
     if (this.#backlog.state.sources.delete(keyOf(id))) this.#backlog.saveSoon()
     if (state.gauges === undefined) return void this.#tables.read()?.delete(sources).where(isSource(id)).run()
-    const set = rowOf(id, state, nowMs)
-    const target = [sources.kind, sources.network, sources.name]
-    this.#tables.write().insert(sources).values(set).onConflictDoUpdate({ target, set }).run()
+    const db = this.#tables.write()
+    this.#upsert ??= upsert(db, sources, sources.kind, sources.network, sources.name)
+    this.#upsert.run(rowOf(id, state, nowMs))
   }
 
   /** Like `put`, but only updates the backlog, which the caller must save. */
