@@ -9,8 +9,9 @@ import { readStream } from '../../protocol/core/base/read-stream.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { isDenial } from '../../protocol/core/wire/frame-registry.ts'
+import { envelopeIdOf } from '../../protocol/mail/crypto/put-proof.ts'
 import {
-  encodePutRequest,
+  encodePutBatch,
   MAIL_REFUSALS,
   type MailRefusal,
   type PutRequest,
@@ -25,8 +26,12 @@ import { type EdgeAccess, type EdgeRequest, edgeErrorOf, refusalError } from '..
  */
 const MAIL_RESPONSE_BYTES_MAX = 64 * KIB
 
+/** A put request, and the hash of its envelope. */
+export type HashedPut = PutRequest & { readonly digest: Uint8Array }
+
 export type PutAnswer =
-  | { readonly kind: 'stored' }
+  /** The first `count` envelopes were stored. The others have no outcome yet. */
+  | { readonly kind: 'stored'; readonly count: number }
   | { readonly kind: 'refused'; readonly reason: MailRefusal | 'unreachable'; readonly retryAfterMs: number }
 
 export type PrekeysAnswer =
@@ -78,15 +83,17 @@ export class MailboxApi {
   }
 
   /**
-   * Puts an envelope into a mailbox. The request does not identify its sender, and has no content type so
-   * that browsers skip the CORS preflight. The response must echo `envelopeId`, which shows that it came from
-   * a server that received the envelope.
+   * Puts envelopes into a mailbox. The request does not identify its sender, and has no content type so that browsers skip the CORS
+   * preflight. The response must echo each envelope's id, which shows that it came from a server that received the envelope. A refusal
+   * applies to the first envelope.
    */
-  async put(mailbox: DeviceAddress, request: PutRequest, envelopeId: Uint8Array): Promise<PutAnswer> {
-    const body = encodePutRequest(request)
+  async put(mailbox: DeviceAddress, puts: readonly HashedPut[]): Promise<PutAnswer> {
+    const body = encodePutBatch(puts)
     const answer = await this.#request(mailbox, 'messages', { method: 'POST', body, withPass: false })
     const isDone = answer !== undefined && answer.status < 300
-    if (isDone && answer.body.id === toBase64url(envelopeId)) return { kind: 'stored' }
+    const stored = isDone && Array.isArray(answer.body.stored) ? answer.body.stored : []
+    const missing = puts.findIndex(({ digest }, i) => stored[i]?.id !== toBase64url(envelopeIdOf(digest)))
+    if (missing !== 0) return { kind: 'stored', count: missing < 0 ? puts.length : missing }
     const reason = isDone ? 'unreachable' : refusalOf(answer)
     return { kind: 'refused', reason, retryAfterMs: edgeErrorOf(answer?.body).retryAfterMs }
   }

@@ -55,9 +55,9 @@ const MAIL_OUTBOX_BYTES_MAX = 32 * MIB
 
 /**
  * How many messages a flow keeps for the link after the mailbox of a connected peer has stored them. They cover the time that a receipt
- * takes to arrive.
+ * takes to arrive, which can be five seconds at the default rate limit for contacts. Together they may be as large as a full outbox.
  */
-const MAILED_KEPT_MAX = 32
+const MAILED_KEPT_MAX = 512
 
 /** What a link needs to carry a message. */
 interface LinkCopy {
@@ -258,7 +258,9 @@ export class MessageSender {
   mailed(id: string): void {
     const { flow, copy } = this.#sending.get(id) ?? {}
     if (flow?.unread.has(id) && !flow.onLink.has(id)) {
-      if (!isUsable(copy) || [...flow.unread.keys()].indexOf(id) >= MAILED_KEPT_MAX) {
+      const kept = [...flow.unread.values()].slice(0, [...flow.unread.keys()].indexOf(id))
+      const keptBytes = kept.reduce((sum, each) => sum + (each?.message.data.length ?? 0), 0)
+      if (!isUsable(copy) || kept.length >= MAILED_KEPT_MAX || keptBytes >= MAIL_OUTBOX_BYTES_MAX) {
         forgetBefore(flow, id) // This message's receipt will imply that the earlier ones have been read too.
         flow.unread.set(id, undefined)
       }

@@ -57,6 +57,11 @@ export function contentsOf(id: string, { record, parts }: OutboxMessage, extras:
   })
 }
 
+/** Returns the mailbox that one of a message's envelopes is for, or '' if that mailbox has refused the message. */
+export function mailboxOf({ record, parts }: OutboxMessage, index: number): string {
+  return record.addresses[Math.floor((index * record.addresses.length) / parts.length)] ?? record.to
+}
+
 export function saveMessage(id: string, { record, parts }: OutboxMessage, changes: Changes): void {
   changes.set(OUT + id, packOut(record))
   for (const [i, part] of parts.entries()) changes.set(outName(id, i), part)

@@ -2,6 +2,7 @@
 // into the mailbox of each of the peer's devices. Every step is committed to storage before it has any effect outside this device, so a
 // restart resumes where the last run stopped.
 
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -9,7 +10,12 @@ import type { Bundle } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { abandonSessions, deviceProof, seal } from '../../protocol/mail/crypto/session-record.ts'
 import { encodeContent } from '../../protocol/mail/envelope-content.ts'
 import { ENVELOPE_ID_BYTES, type MailRefusal } from '../../protocol/mail/frames.ts'
-import { MAIL_RECEIPTS_MAX, MAIL_UNREADABLE_MAX } from '../../protocol/mail/limits.ts'
+import {
+  MAIL_ENVELOPE_BYTES_MAX,
+  MAIL_PEERS_MAX,
+  MAIL_RECEIPTS_MAX,
+  MAIL_UNREADABLE_MAX,
+} from '../../protocol/mail/limits.ts'
 import { type DeviceAddress, type DeviceList, deviceAddress } from '../../protocol/mail/mailbox/devices.ts'
 import {
   type OutboxEffect,
@@ -20,11 +26,13 @@ import {
 import { MachineRunner, nowMs, setAlarm, type Time, wallClockMs } from '../core/index.ts'
 import type { DeviceDirectory } from './devices.ts'
 import { MailboxAccess } from './mailbox-access.ts'
+import type { HashedPut, MailboxApi } from './mailbox-api.ts'
 import type { MailServers } from './mailboxes.ts'
 import {
   bytesOf,
   COPY_SUFFIX,
   contentsOf,
+  mailboxOf,
   type OutboxMessage,
   saveMessage,
   unreadMessages,
@@ -82,6 +90,8 @@ export class Outbox {
   readonly #messages = new Map<string, OutboxMessage>()
   readonly #access: MailboxAccess
   readonly #problems = new Map<string, unknown>()
+  /** Mailboxes whose last put failed. They get one envelope at a time, so that we do not upload a whole batch for each refusal. */
+  readonly #refusing = new BoundedMap<DeviceAddress, true>(MAIL_PEERS_MAX)
   /** The number of the next message. It starts at the current time, so that it is higher than the numbers used by earlier runs. */
   #nextOrder = Math.floor(wallClockMs())
   #bytes = 0
@@ -207,7 +217,9 @@ export class Outbox {
       case 'seal':
         return void this.#encrypt(effect.id)
       case 'put':
-        return void this.#put(effect.id, effect.envelope)
+        return void this.#put(effect.id, effect.envelope, effect.followers).finally(() =>
+          this.#runner.dispatch({ ...effect, kind: 'putEnded' }),
+        )
       case 'forget':
         return this.#delete(effect.id, effect.persisted)
       case 'mailed':
@@ -404,19 +416,16 @@ export class Outbox {
 
   // ---- putting -------------------------------------------------------------------------------------------------
 
-  async #put(id: string, index: number): Promise<void> {
+  async #put(id: string, index: number, followers: readonly string[]): Promise<void> {
     const message = this.#messages.get(id)
-    const envelope = message?.parts[index]
-    if (message === undefined || envelope === undefined) return
+    if (message?.parts[index] === undefined) return
     const { record } = message
     // Prefer a link for receipts, even if they are already encrypted, because the peer may hold back its next messages until the
     // receipts arrive.
     const prefersLink = () => !record.isMessage && index === 0 && this.#listener.isConnected(record.to)
     if (prefersLink()) return this.#runner.dispatch({ kind: 'cancel', id })
-    const device = Math.floor((index * record.addresses.length) / message.parts.length)
-    const mailbox = record.addresses[device] ?? record.to
+    const mailbox = mailboxOf(message, index)
     if (mailbox === '') return this.#stored(id, message, index)
-    const { accessKey } = this.#state.peer(mailbox)
     const refused = async (reason: MailRefusal | 'unreachable', retryAfterMs: number) => {
       if (prefersLink()) return this.#runner.dispatch({ kind: 'cancel', id })
       // The message fails only if the mailboxes of all devices refuse it.
@@ -429,18 +438,20 @@ export class Outbox {
     const retryLater = (retryAfterMs = 0) =>
       this.#runner.dispatch({ kind: 'refused', id, reason: 'unreachable', retryAfterMs })
     try {
-      const digest = await this.#state.suite.hash.sha256(envelope)
-      const ttlS = Math.max(1, Math.ceil((record.expiresAtMs - wallClockMs()) / 1_000))
       const { apis, areAll } = this.#servers()
       for (const [i, api] of apis.entries()) {
         const isLast = i + 1 === apis.length
-        const proof = await this.#access.prove(api, mailbox, accessKey, digest)
-        if (proof === 'no-such-mailbox' && !isLast) continue
-        if (typeof proof === 'string') return areAll ? await refused(proof, 0) : retryLater()
-        if (typeof proof === 'number') return retryLater(proof)
-        const request = { priority: record.priority, ttlS, proof, envelope }
-        const answer = await api.put(mailbox, request, digest.subarray(0, ENVELOPE_ID_BYTES))
-        if (answer.kind === 'stored') return await this.#stored(id, message, index)
+        const puts = await this.#batchFor(api, mailbox, [id, ...followers], index)
+        if (puts === 'no-such-mailbox' && !isLast) continue
+        if (typeof puts === 'string') return areAll ? await refused(puts, 0) : retryLater()
+        if (typeof puts === 'number') return retryLater(puts)
+        const answer = await api.put(mailbox, puts)
+        if (answer.kind === 'stored') {
+          this.#refusing.delete(mailbox)
+          for (const put of puts.slice(0, answer.count)) await this.#stored(put.id, put.message, index)
+          return
+        }
+        this.#refusing.set(mailbox, true)
         const { reason, retryAfterMs } = answer
         if (reason === 'no-such-mailbox' && !isLast) continue
         if (reason === 'bad-access') await this.#state.forgetAccessKey(mailbox)
@@ -453,6 +464,32 @@ export class Outbox {
       this.#listener.error(problem)
       retryLater() // The retry uploads the same envelope.
     }
+  }
+
+  /**
+   * Returns the puts for one request: the envelope at `index` of as many leading messages as are for this mailbox and fit. If a proof
+   * cannot be made, it returns the result of `MailboxAccess.prove` instead.
+   */
+  async #batchFor(api: MailboxApi, mailbox: DeviceAddress, ids: readonly string[], index: number) {
+    const { accessKey } = this.#state.peer(mailbox)
+    const puts: (HashedPut & { readonly id: string; readonly message: OutboxMessage })[] = []
+    let bytes = 0
+    // Without an access key each envelope needs a slow proof of work, and the first one should not wait for the others.
+    for (const id of accessKey === undefined || this.#refusing.has(mailbox) ? ids.slice(0, 1) : ids) {
+      const message = this.#messages.get(id)
+      const envelope = message?.parts[index]
+      if (message === undefined || envelope === undefined || mailboxOf(message, index) !== mailbox) break
+      bytes += envelope.length
+      // This leaves at least 4 KiB for the other fields. It also keeps messages with several parts out of batches, because their first
+      // envelope has the maximum size.
+      if (puts.length > 0 && bytes >= MAIL_ENVELOPE_BYTES_MAX) break
+      const digest = await this.#state.suite.hash.sha256(envelope)
+      const proof = await this.#access.prove(api, mailbox, accessKey, digest)
+      if (typeof proof !== 'object') return proof
+      const ttlS = Math.max(1, Math.ceil((message.record.expiresAtMs - wallClockMs()) / 1_000))
+      puts.push({ id, message, digest, priority: message.record.priority, ttlS, proof, envelope })
+    }
+    return puts
   }
 
   async #stored(id: string, message: OutboxMessage, index: number): Promise<void> {

@@ -37,6 +37,7 @@ import {
   helloOf,
   tryDecodeMail,
   tryDecodePutRequest,
+  trySplitPutBatch,
 } from '../../protocol/mail/frames.ts'
 import { MAIL_UNREADABLE_MAX } from '../../protocol/mail/limits.ts'
 import { type MailboxSettings, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
@@ -52,6 +53,7 @@ import type {
   Page,
   PrekeyDraw,
   PutOutcome,
+  PutResult,
 } from '../../protocol/mail/mailbox/types.ts'
 import type { Subscription } from '../../protocol/mail/push.ts'
 import { Alarm } from '../core/alarm.ts'
@@ -95,12 +97,6 @@ interface MailboxEnv
 interface OwnerState {
   /** The machine's state for this socket. It is passed back to the machine after hibernation. */
   state: Uint8Array
-}
-
-interface PutResult {
-  readonly outcome: PutOutcome
-  /** Undefined if the envelope was refused before it was hashed. */
-  readonly id?: Uint8Array
 }
 
 /**
@@ -227,6 +223,28 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   // ---- RPC methods, called by the Worker and by other mailboxes ------------------------------
 
+  /**
+   * Stores a batch of envelopes in order. Each one is verified, limited and charged exactly as if it had arrived alone.
+   *
+   * The batch ends at the first envelope that is not stored, so that later ones cannot overtake it. It also ends after an envelope from a
+   * stranger, so that one request cannot make the mailbox verify many proofs of work. The results cover only the envelopes up to that
+   * point, and the sender sends the rest again.
+   */
+  async putBatch(audience: Uint8Array, body: Uint8Array, address?: string, payer?: Payer) {
+    const results: PutResult[] = []
+    try {
+      for (const request of trySplitPutBatch(body) ?? []) {
+        const result = await this.put(audience, request, address, payer)
+        results.push(result)
+        if (!result.outcome.ok || result.sender === 'stranger') break
+      }
+    } catch (error) {
+      // A quota error is final, so it must not be reported for envelopes that were stored. The sender gets it when it sends the rest.
+      if (results.length === 0 || quotaProblemOf(error) === undefined) throw error
+    }
+    return results
+  }
+
   async put(audience: Uint8Array, bytes: Uint8Array, address?: string, payer?: Payer): Promise<PutResult> {
     const request = tryDecodePutRequest(bytes)
     if (request === undefined) return { outcome: refused('malformed') }
@@ -259,7 +277,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
     if (!outcome.ok && quotaProblemOf(this.#storeError) !== undefined) throw this.#storeError
     if (outcome.ok && !outcome.known && priority !== 'low' && this.#isOwnerOffline) this.#pusher.notify()
-    return { outcome, id: proven.id }
+    return { outcome, id: proven.id, sender: proven.sender }
   }
 
   page(cursor: Uint8Array | undefined, limit: number, payer?: Payer): Page | undefined {

@@ -5,6 +5,7 @@ import * as t from '../core/base/codec.ts'
 import { fromBase64url, toBase64url } from '../core/base/encoding.ts'
 import { PRIORITIES } from '../core/base/priority-queue.ts'
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../core/wire/frame-registry.ts'
+import { MAIL_BATCH_ENVELOPES_MAX } from './limits.ts'
 import { MAILBOX_ACK_IDS_MAX } from './mailbox/limits.ts'
 
 export const ENVELOPE_ID_BYTES = 16
@@ -85,9 +86,11 @@ const PROOF = t.union(
 )
 export type Proof = t.Infer<typeof PROOF>
 
-/** The body of `POST /v1/mailboxes/:id/messages`. */
+/** A request to store one envelope. */
 const PUT_REQUEST = t.record({ priority: priorityCodec, ttlS: t.u32, proof: PROOF, envelope: t.rest })
 export type PutRequest = t.Infer<typeof PUT_REQUEST>
+/** The body of `POST /v1/mailboxes/:id/messages`. Its items are encoded put requests, so that each can be refused separately. */
+const PUT_BATCH = t.list(t.sized(t.rest, t.u32), { max: MAIL_BATCH_ENVELOPES_MAX })
 
 /** The encoder reserves this many bytes for the fields that precede an envelope, so that its buffer never has to grow. */
 const FIELDS_BYTES_MAX = 160
@@ -108,6 +111,13 @@ export function encodePutRequest(request: PutRequest): Uint8Array<ArrayBuffer> {
 }
 
 export const tryDecodePutRequest = (bytes: Uint8Array) => t.tryDecode(PUT_REQUEST, bytes)
+
+export function encodePutBatch(requests: readonly PutRequest[]): Uint8Array<ArrayBuffer> {
+  return t.encode(PUT_BATCH, requests.map(encodePutRequest))
+}
+
+/** Splits a batch into its encoded put requests, which are views of `bytes`. Returns undefined if the batch is malformed. */
+export const trySplitPutBatch = (bytes: Uint8Array) => t.tryDecode(PUT_BATCH, bytes)
 
 // The upgrade request that opens a mailbox socket. The owner sends its hello and its pass as subprotocols.
 // The Worker checks that the pass belongs to the owner, and forwards the hello to the object in a header that

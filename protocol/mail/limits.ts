@@ -43,6 +43,11 @@ export const MAIL_RECEIPTS_MAX = 100
 export const MAIL_ENVELOPE_CLASSES = [4 * KIB, 16 * KIB, 64 * KIB, 256 * KIB] as const
 export const MAIL_ENVELOPE_BYTES_MAX = 256 * KIB
 /**
+ * Maximum number of envelopes in one request. This many of the smallest envelopes take no more space than one of the largest, so batches
+ * need no higher limit on the size of a request. The edge refuses a longer batch as `malformed`.
+ */
+export const MAIL_BATCH_ENVELOPES_MAX = 50
+/**
  * The default, minimum and maximum time for which a mailbox stores an envelope. The default is a week,
  * because people are often offline that long. Values outside this range are clamped, and the response tells the sender the
  * actual expiry.

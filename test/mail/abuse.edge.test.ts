@@ -6,7 +6,7 @@ import { expect, it } from 'vitest'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { TOKENS_BURST } from '../../protocol/core/room/server/limits.ts'
 import { HEAD_BYTES } from '../../protocol/mail/crypto/prekey-publication.ts'
-import { encodePutRequest } from '../../protocol/mail/frames.ts'
+import { encodePutBatch } from '../../protocol/mail/frames.ts'
 import { MAILBOX_FREE_DRAWS, MAILBOX_SOURCE_DRAWS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
 import { fetchEdge, ORIGIN } from '../support/edge/request.ts'
@@ -45,7 +45,7 @@ it('senders at one IP address can fill only a share of a mailbox, even across hi
     const owner = await fixedOwner(1)
     await allows(owner)
     const send = async (host: number) => {
-      const body = encodePutRequest(await proven(owner, newEnvelope(16 * KIB)))
+      const body = encodePutBatch([await proven(owner, newEnvelope(16 * KIB))])
       return (await fetchEdge(pathOf(owner, '/messages'), { method: 'POST', headers: from(host), body }))
         .status
     }

@@ -1,4 +1,4 @@
-// Tests that a steady sender returns to its link after an outage, although it sends faster than the mailbox accepts its messages.
+// Tests that a steady sender returns to its link after an outage, although some of its mail is always unread.
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import type { Via } from '../../client/index.ts'
@@ -58,7 +58,9 @@ it.for([
       )
     }, 100)
     onTestFinished(() => clearInterval(timer))
-    await expect.poll(() => alice.status()?.outbox, { timeout: 30_000 }).toBeGreaterThan(30)
+    // A contact's batches keep up with the sender, so its backlog is in the mailbox instead of the outbox.
+    const backlog = () => (isContact ? mailed.length : alice.status()?.outbox)
+    await expect.poll(backlog, { timeout: 30_000 }).toBeGreaterThan(30)
 
     await bob.waypost.join(name)
     await expect.poll(() => latest, { timeout: 40_000 }).toBe('relay')

@@ -3,7 +3,7 @@
 import { ADDRESS, HEADER, INITIAL_MESSAGE, readOutside } from '../../protocol/mail/crypto/envelope.ts'
 import { readHead, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { tryDecodeContent } from '../../protocol/mail/envelope-content.ts'
-import { tryDecodeMail, tryDecodePutRequest } from '../../protocol/mail/frames.ts'
+import { tryDecodeMail, tryDecodePutRequest, trySplitPutBatch } from '../../protocol/mail/frames.ts'
 import { CURSOR } from '../../protocol/mail/mailbox/cursor.ts'
 import { parseMailboxName } from '../../protocol/mail/mailbox/devices.ts'
 import { type Decoders, ofCodec, ofText } from '../support/decoder.ts'
@@ -17,7 +17,7 @@ export const decoders: Decoders = {
   },
   'protocol/mail/crypto/prekey-publication.ts': { readHead, splitPublication },
   'protocol/mail/envelope-content.ts': { tryDecodeContent },
-  'protocol/mail/frames.ts': { tryDecodeMail, tryDecodePutRequest },
+  'protocol/mail/frames.ts': { tryDecodeMail, tryDecodePutRequest, trySplitPutBatch },
   'protocol/mail/mailbox/cursor.ts': { cursor: ofCodec(CURSOR) },
   'protocol/mail/mailbox/devices.ts': { parseMailboxName: ofText(parseMailboxName) },
 }

@@ -121,7 +121,7 @@ it('a reply by mail needs no proof of work if the recipient has written over a l
   await reloaded.mail.send('answer', { to: phone.id })
   for (const device of [phone, desk]) await expect.poll(device.messages).toEqual(['answer'])
   const answers = put.mock.calls.filter(([mailbox]) => mailbox.startsWith(phone.id))
-  expect(answers.map(([, { proof }]) => proof.kind)).toEqual(['access', 'access'])
+  expect(answers.map(([, [first]]) => first?.proof.kind)).toEqual(['access', 'access'])
 })
 
 it.for(['mailbox', 'link'])(

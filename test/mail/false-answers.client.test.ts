@@ -27,7 +27,7 @@ describe('a sender that gets a false response to a put', () => {
       'has the name of an Object method as its error code',
       { status: 400, body: { error: { code: 'toString' } } },
     ],
-    ['confirms a different envelope', { status: 201, body: { id: 'AAAAAAAAAAAAAAAAAAAAAA' } }],
+    ['confirms a different envelope', { status: 201, body: { stored: [{ id: 'AAAAAAAAAAAAAAAAAAAAAA' }] } }],
     ['is a page', { status: 200, body: '<html>Welcome to our Wi-Fi</html>' }],
     ['is empty', { status: 200 }],
     ['never comes', 'never'],

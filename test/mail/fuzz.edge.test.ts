@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
-import { encodeMail, encodePutRequest, MAIL_FRAME, type MailFrame } from '../../protocol/mail/frames.ts'
+import { encodeMail, encodePutBatch, MAIL_FRAME, type MailFrame } from '../../protocol/mail/frames.ts'
 import { MAILBOX_FRAME_BYTES_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { Random } from '../sim/random.ts'
 import { mutatedFrame } from '../support/edge/mutated-frame.ts'
@@ -72,7 +72,7 @@ describe('a mailbox that receives random requests', () => {
     const random = new Random('waypost mailbox http 2026-11')
     const owner = await newOwner()
     await allows(owner)
-    const good = encodePutRequest(await contactPut(owner))
+    const good = encodePutBatch([await contactPut(owner)])
     const pass = await passFor(owner.id)
     const codes = new Set<string>()
     const envelopes = () => toBase64url(random.bytes(random.below(60)))

@@ -25,6 +25,7 @@ import {
   type PutRequest,
   tryDecodeMail,
   tryDecodePutRequest,
+  trySplitPutBatch,
 } from '../../protocol/mail/frames.ts'
 import { passFor } from '../support/passes.ts'
 
@@ -135,7 +136,7 @@ export class HostileEdge {
     }
     if (what !== 'mailboxes') return { status: 404 }
     const box = this.box(id)
-    if (method === 'POST' && rest === 'messages') return this.#put(box, body)
+    if (method === 'POST' && rest === 'messages') return this.#putBatch(box, body)
     if (method === 'PUT' && rest === 'prekeys') return this.lies.publish?.(id) ?? publish(box, body)
     if (method === 'PUT') return { status: 204 }
     if (rest === 'devices') return { status: 200, body: { devices: box.devices } }
@@ -158,7 +159,20 @@ export class HostileEdge {
     return { version, network: 'default', iceServers: [], challenge, limits: {} }
   }
 
-  async #put(box: Box, body: Uint8Array): Promise<Answer | 'never'> {
+  /** A lie about the first envelope becomes the response. A lie about a later one ends the batch, as a refusal would. */
+  async #putBatch(box: Box, body: Uint8Array): Promise<Answer | 'never'> {
+    const stored: { id: string }[] = []
+    for (const request of trySplitPutBatch(body) ?? []) {
+      const answer = await this.#put(box, request)
+      if (answer instanceof Uint8Array) stored.push({ id: toBase64url(answer) })
+      else if (stored.length === 0 || answer === 'never') return answer
+      else break
+    }
+    return { status: 201, body: { stored } }
+  }
+
+  /** Returns the envelope's id if it was stored. */
+  async #put(box: Box, body: Uint8Array): Promise<Uint8Array | Answer | 'never'> {
     this.puts++
     const request = tryDecodePutRequest(body)
     if (request === undefined) return { status: 400, body: { error: { code: 'malformed' } } }
@@ -170,7 +184,7 @@ export class HostileEdge {
       box.envelopes.push(item)
       box.ownerSocket?.envelopes([item])
     }
-    return { status: 201, body: { id: toBase64url(item.id) } }
+    return item.id
   }
 
   #draw(box: Box, query: URLSearchParams): Answer | 'never' {

@@ -1,7 +1,7 @@
 // Helpers for edge tests of mailboxes over HTTP.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { encodePutRequest, type PutRequest } from '../../protocol/mail/frames.ts'
+import { encodePutBatch, type PutRequest } from '../../protocol/mail/frames.ts'
 import { type Answered, fetchEdge } from '../support/edge/request.ts'
 import { passFor, type TestPass } from '../support/passes.ts'
 import type { MailOwner } from './participants.ts'
@@ -13,8 +13,11 @@ export function post(owner: Pick<MailOwner, 'text' | 'network'>, body: Uint8Arra
   return fetchEdge(pathOf(owner, '/messages'), { method: 'POST', headers: OCTETS, body })
 }
 
-export function put(owner: Pick<MailOwner, 'text' | 'network'>, request: PutRequest): Promise<Answered> {
-  return post(owner, encodePutRequest(request))
+export function put(
+  owner: Pick<MailOwner, 'text' | 'network'>,
+  ...requests: PutRequest[]
+): Promise<Answered> {
+  return post(owner, encodePutBatch(requests))
 }
 
 export async function asOwner(

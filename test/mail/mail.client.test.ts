@@ -145,7 +145,9 @@ describe('mail', () => {
     const puts = vi.spyOn(MailboxApi.prototype, 'put')
     await alice.mail.send('for a week', { to, timeoutMs: 60_000 })
     await alice.mail.send('for a month', { to, ttlMs: 30 * DAY_MS })
-    const days = puts.mock.calls.map(([, { ttlS }]) => Math.round((ttlS * 1_000) / DAY_MS))
+    const days = puts.mock.calls
+      .flatMap(([, batch]) => batch)
+      .map(({ ttlS }) => Math.round((ttlS * 1_000) / DAY_MS))
     expect(days).toEqual([7, 30])
     await expect(alice.mail.send('for ever', { to, ttlMs: 31 * DAY_MS })).rejects.toThrow(RangeError)
   })

@@ -9,7 +9,7 @@ import { openSuite } from '../../client/core/identity/identity.ts'
 import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
 import type { FeatureSocket } from '../../client/core/index.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { encodePutRequest, mailSubprotocols } from '../../protocol/mail/frames.ts'
+import { encodePutBatch, mailSubprotocols } from '../../protocol/mail/frames.ts'
 import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
 import { MailboxClient } from '../../protocol/mail/mailbox-client.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -80,7 +80,7 @@ async function setAccess(owner: MailOwner, ownerSocket: Owner): Promise<void> {
 
 async function put(owner: MailOwner): Promise<Uint8Array> {
   const envelope = newEnvelope()
-  const body = encodePutRequest(await contactPut(owner, { envelope }))
+  const body = encodePutBatch([await contactPut(owner, { envelope })])
   const headers = { 'Content-Type': 'application/octet-stream' }
   const response = await fetch(mailboxUrl(owner, '/messages'), { method: 'POST', headers, body })
   expect(response.status).toBe(201)

@@ -4,7 +4,7 @@ import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { HEAD_BYTES, ONE_TIME_BYTES } from '../../protocol/mail/crypto/prekey-publication.ts'
-import { encodePutRequest } from '../../protocol/mail/frames.ts'
+import { encodePutBatch } from '../../protocol/mail/frames.ts'
 import { MAILBOX_FREE_DRAWS } from '../../protocol/mail/mailbox/limits.ts'
 import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
 import { fetchEdge, ORIGIN } from '../support/edge/request.ts'
@@ -40,8 +40,8 @@ describe('a mailbox over HTTP', () => {
     const stored = await put(owner, request)
     expect(stored.status).toBe(201)
     const id = toBase64url(await idOf(envelope))
-    expect(stored.body).toEqual({ id, known: false, expiresAt: expect.any(Number) })
-    expect(stored.body.expiresAt).toBeGreaterThanOrEqual(before + 3_600_000)
+    expect(stored.body).toEqual({ stored: [{ id, known: false, expiresAt: expect.any(Number) }] })
+    expect(stored.body.stored[0]?.expiresAt).toBeGreaterThanOrEqual(before + 3_600_000)
     const page = await asOwner(owner, '/messages')
     expect(page.status).toBe(200)
     const hour = Math.floor(before / 3_600_000)
@@ -59,12 +59,12 @@ describe('a mailbox over HTTP', () => {
   it('recognizes an envelope that is sent again, even after the owner has acknowledged it', async () => {
     const owner = await openOwner()
     const request = await contactPut(owner)
-    const first = await put(owner, request)
+    const [first] = (await put(owner, request)).body.stored
     const again = await put(owner, request)
-    expect([again.status, again.body]).toEqual([200, { ...first.body, known: true }])
+    expect([again.status, again.body]).toEqual([200, { stored: [{ ...first, known: true }] }])
     expect((await onDisk(owner.id)).envelopes).toBe(1)
-    await asOwner(owner, `/messages/${first.body.id}`, { method: 'DELETE' })
-    expect((await put(owner, request)).body).toEqual({ ...first.body, known: true })
+    await asOwner(owner, `/messages/${first?.id}`, { method: 'DELETE' })
+    expect((await put(owner, request)).body).toEqual({ stored: [{ ...first, known: true }] })
     expect((await onDisk(owner.id)).envelopes).toBe(0)
   })
 
@@ -201,7 +201,7 @@ describe('the mailbox API', () => {
     const owner = await openOwner()
     const { text } = owner
     const at = `/v1/mailboxes/${text}`
-    const good = encodePutRequest(await contactPut(owner))
+    const good = encodePutBatch([await contactPut(owner)])
     const pass = { Authorization: `Bearer ${await passFor(owner.id)}` }
     const JSON_TYPE = { 'Content-Type': 'application/json' }
     const key = toBase64url(newEnvelope(32))

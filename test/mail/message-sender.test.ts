@@ -56,6 +56,17 @@ it.for([
   if (row.expected.length > 0) expect(linked[0]?.timeoutMs).toBe(1_000)
 })
 
+it('lets the link take over although several batches were mailed before the first receipt arrived', async () => {
+  const { sender, send, linked } = openSender()
+  const numbers = Array.from({ length: 200 }, (_, i) => i)
+  for (const n of numbers) send(n, false)
+  for (const n of numbers) sender.mailed(idOf(n))
+  send(200, true)
+  await vi.advanceTimersByTimeAsync(100)
+  sender.onReceipt({ to, id: idOf(0), state: 'read' })
+  expect(linked.map(({ n }) => n)).toEqual([...numbers.slice(1), 200])
+})
+
 it('does not resend mail over the link if it expired while the device was asleep', async () => {
   const { sender, send, linked } = openSender()
   send(1, false)

@@ -3,7 +3,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { MAIL_REFUSALS, type MailRefusal } from '../../protocol/mail/frames.ts'
-import { MAIL_RETRY_MAX_MS } from '../../protocol/mail/limits.ts'
+import { MAIL_BATCH_ENVELOPES_MAX, MAIL_RETRY_MAX_MS } from '../../protocol/mail/limits.ts'
 import {
   MAIL_PERSIST_AFTER_MS,
   MAIL_PROOFS_MAX,
@@ -32,7 +32,7 @@ function wordsOf(effect: OutboxEffect): string {
     case 'persist':
       return `persist ${effect.ids.join(' ')}`
     case 'put':
-      return `put ${effect.id} ${effect.envelope}`
+      return `put ${[effect.id, ...effect.followers].join('+')} ${effect.envelope}`
     case 'failed':
       return `failed ${effect.id}: ${effect.why}`
     default:
@@ -148,6 +148,70 @@ describe('an outbox with several messages', () => {
   })
 })
 
+describe('an outbox with a burst of messages', () => {
+  /** Returns an outbox that has just mailed one message, while the others were queued behind it. */
+  function afterFirst(ids: readonly string[], more: Record<string, Partial<OutboxItem>> = {}) {
+    const { dispatch } = outbox()
+    for (const id of ['first', ...ids]) dispatch({ kind: 'add', item: item(id, 'bob', more[id]) })
+    expect(dispatch({ kind: 'sealed', id: 'first', envelopes: 1 })).toEqual(['put first 0'])
+    expect(dispatch({ kind: 'stored', id: 'first' })).toContain(`seal ${ids[0]}`)
+    const seal = (sealed: readonly string[], envelopes = 1) =>
+      sealed.flatMap((id) => dispatch({ kind: 'sealed', id, envelopes }))
+    const store = (stored: readonly string[]) => stored.flatMap((id) => dispatch({ kind: 'stored', id }))
+    return { dispatch, seal, store }
+  }
+
+  it('sends the queued messages in one request, without waiting for those that are added later', () => {
+    const { dispatch, seal } = afterFirst(['a', 'b', 'c'])
+    dispatch({ kind: 'add', item: item('late') })
+    expect(seal(['a', 'b', 'c'])).toEqual(['seal b', 'seal c', 'put a+b+c 0'])
+  })
+
+  it('limits the size of a batch', () => {
+    const ids = Array.from({ length: MAIL_BATCH_ENVELOPES_MAX + 1 }, (_, i) => `${i}`)
+    const batch = ids.slice(0, -1)
+    expect(afterFirst(ids).seal(batch).at(-1)).toBe(`put ${batch.join('+')} 0`)
+  })
+
+  it.each([
+    ['cannot be encrypted yet', {}, { kind: 'unsealed', id: 'b', why: 'later' }],
+    ['is a receipt', { b: { isReceipt: true } }, { kind: 'sealed', id: 'a', envelopes: 1 }],
+  ] as const)('ends a batch before a message that %s', (_, more, last) => {
+    const { dispatch, seal } = afterFirst(['a', 'b', 'c'], more)
+    if (last.id === 'b') seal(['a'])
+    expect(dispatch(last)).toEqual(['put a 0'])
+  })
+
+  it('sends the rest of a partly stored batch again, once the request has ended', () => {
+    const { dispatch, seal, store } = afterFirst(['a', 'b', 'c'])
+    seal(['a', 'b', 'c'])
+    expect(store(['a'])).toEqual(['mailed a', 'forget a'])
+    expect(dispatch({ kind: 'putEnded', envelope: 0, followers: ['b', 'c'] })).toEqual(['put b+c 0'])
+  })
+
+  it('fails only the first message of a refused batch', () => {
+    const { dispatch, seal } = afterFirst(['a', 'b', 'c'])
+    seal(['a', 'b', 'c'])
+    const refusal = { kind: 'refused', id: 'a', reason: 'over-quota', retryAfterMs: 0 } as const
+    expect(dispatch(refusal)).toEqual(['failed a: full', 'forget a'])
+    expect(dispatch({ kind: 'putEnded', envelope: 0, followers: ['b', 'c'] })).toEqual(['put b+c 0'])
+  })
+
+  it('starts no second request when the first message of a batch is cancelled', () => {
+    const { dispatch, seal } = afterFirst(['a', 'b'])
+    seal(['a', 'b'])
+    expect(dispatch({ kind: 'cancel', id: 'a' })).toEqual(['forget a'])
+  })
+
+  it("sends one batch to each of the peer's devices", () => {
+    const { dispatch, seal, store } = afterFirst(['a', 'b'])
+    seal(['a', 'b'], 2)
+    expect(store(['a', 'b'])).toEqual(['put a+b 1'])
+    expect(dispatch({ kind: 'putEnded', envelope: 0, followers: ['b'] })).toEqual([])
+    expect(store(['a', 'b'])).toEqual(['mailed a', 'forget a', 'mailed b', 'forget b'])
+  })
+})
+
 describe('an outbox whose messages are refused', () => {
   const refused = (reason: MailRefusal | 'unreachable') => {
     const { dispatch, machine } = outbox()
@@ -243,6 +307,7 @@ const anyInput: fc.Arbitrary<OutboxInput> = fc.oneof(
     reason: fc.constantFrom(...REASONS),
     retryAfterMs: fc.integer({ min: 0, max: 10_000 }),
   }),
+  fc.record({ kind: fc.constant('putEnded' as const), envelope: fc.nat(2), followers: fc.array(id) }),
   fc.constantFrom({ kind: 'wake' as const }, { kind: 'networkChanged' as const }),
 )
 

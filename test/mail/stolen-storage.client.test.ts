@@ -70,7 +70,7 @@ it("a thief of the sender's files reads none of its unanswered mail, from any ta
 
   // The thief does get the rest of the turn, which shows that its attack works.
   await leader.mail.send('after the theft', { to: offline.id })
-  const envelopes = new Set(puts.mock.calls.map(([, { envelope }]) => envelope))
+  const envelopes = new Set(puts.mock.calls.flatMap(([, batch]) => batch.map(({ envelope }) => envelope)))
   expect(thief.reads(stolen, [...envelopes])).toEqual([false, false, false, true])
   await expect.poll((await open('bob')).messages).toEqual([...texts, 'after the theft'])
 })

@@ -12,7 +12,7 @@ import { parseYjsFrame, syncFrame } from '../../protocol/compat/y-websocket/fram
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { signProvided } from '../../protocol/dht/crypto/provider-list.ts'
-import { encodePutRequest } from '../../protocol/mail/frames.ts'
+import { encodePutBatch } from '../../protocol/mail/frames.ts'
 import { contactPut, type MailOwner, newEnvelope, newOwner, publicationOf } from '../mail/participants.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { offerOf, passFor } from '../support/passes.ts'
@@ -46,7 +46,7 @@ export const openMailbox = (url: string, owner: MailOwner) =>
 
 export const putEnvelope = async (url: string, owner: MailOwner, bytes?: number, ttlS?: number) => {
   const put = await contactPut(owner, { envelope: newEnvelope(bytes), ...(ttlS && { ttlS }) })
-  return isStored(`${url}/v1/mailboxes/${owner.text}/messages`, owner, 'POST', encodePutRequest(put))
+  return isStored(`${url}/v1/mailboxes/${owner.text}/messages`, owner, 'POST', encodePutBatch([put]))
 }
 
 const providers =

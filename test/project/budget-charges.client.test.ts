@@ -6,7 +6,8 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { TestEdge } from '../../cli/test-edge.ts'
 import { signProvided } from '../../protocol/dht/crypto/provider-list.ts'
 import { SYNC_ITEM_BYTES } from '../../protocol/documents/frames.ts'
-import { newOwner, publicationOf } from '../mail/participants.ts'
+import { encodePutBatch, type PutRequest } from '../../protocol/mail/frames.ts'
+import { contactPut, newOwner, publicationOf } from '../mail/participants.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../support/cloud-edge.ts'
 import { openMailbox, putEnvelope, request } from './budget-attacks.ts'
 
@@ -48,6 +49,33 @@ it('stops counting large mail as stored once it is acknowledged', async () => {
   const [{ id }] = (await request(messages, owner, 'GET')).body.messages
   await request(`${messages}/${id}`, owner, 'DELETE')
   await expect.poll(async () => before.storedBytes - (await ledger()).storedBytes).toBe(262_144)
+})
+
+it('charges for each envelope of a batch, and confirms those that were stored before the budget ran out', {
+  tags: ['slow'],
+}, async () => {
+  await using edge = await startCloudEdge({
+    vars: { BUDGET_SCALE: '0.01' },
+    cloud: { latencyMs: 0, isolates: 1 },
+  })
+  const owner = await newOwner()
+  await openMailbox(edge.url, owner)
+  const path = `/v1/mailboxes/${owner.text}/messages`
+  let acceptedAlone = 0
+  while (await putEnvelope(edge.urlFrom('203.0.113.1'), owner)) acceptedAlone++
+  expect(acceptedAlone).toBeGreaterThan(1)
+
+  const post = (puts: readonly PutRequest[]) =>
+    request(edge.urlFrom('203.0.113.2') + path, owner, 'POST', encodePutBatch(puts))
+  const puts = await Promise.all(Array.from({ length: 20 }, () => contactPut(owner)))
+  const { stored } = (await post(puts)).body
+  // The ledger grants each address 60 rows, and an envelope costs 6.
+  expect(stored.length).toBeGreaterThanOrEqual(acceptedAlone)
+  expect(stored.length).toBeLessThanOrEqual(10)
+  expect((await post(puts.slice(stored.length))).body.error.code).toBe('quota')
+  expect((await request(edge.url + path, owner, 'GET')).body.messages).toHaveLength(
+    acceptedAlone + stored.length,
+  )
 })
 
 it('lets the admin correct the stored total', async () => {

@@ -121,7 +121,9 @@ it('lets two users who have both removed a device settle on one session', async 
     await expect.poll(() => ada.inbox.length).toBe(round)
   }
   // An introduction does not fit into the smallest envelope, and is repeated until the peer answers in the same session.
-  expect(new Set(put.mock.calls.map(([, { envelope }]) => envelope.length))).toEqual(new Set([4_096]))
+  expect(
+    new Set(put.mock.calls.flatMap(([, batch]) => batch.map(({ envelope }) => envelope.length))),
+  ).toEqual(new Set([4_096]))
 })
 
 it('delivers mail to an offline device after a thief has tried to publish prekeys for it', async () => {

@@ -15,7 +15,7 @@ import type {
   Page,
   PrekeyDraw,
   PrekeyDrawResult,
-  PutOutcome,
+  PutResult,
 } from '../../protocol/mail/mailbox/types.ts'
 import type { Subscription } from '../../protocol/mail/push.ts'
 import { hash } from '../core/admission-context.ts'
@@ -26,13 +26,14 @@ import * as s from '../core/schema.ts'
 /** The methods of the mailbox object that the Worker calls. */
 export interface MailboxStub extends LeaseStub {
   fetch(request: Request): Promise<Response>
-  /** `id` is undefined if the envelope was refused before it was hashed. */
   put(
     audience: Uint8Array,
     request: Uint8Array,
     address: string | undefined,
     payer: Payer,
-  ): Promise<{ readonly outcome: PutOutcome; readonly id?: Uint8Array }>
+  ): Promise<PutResult>
+  /** Returns the results of the envelopes that were tried, of which only the last can be a refusal. A malformed batch has no results. */
+  putBatch(...batch: Parameters<MailboxStub['put']>): Promise<readonly PutResult[]>
   /** Returns undefined if the cursor is invalid. */
   page(cursor: Uint8Array | undefined, limit: number, payer: Payer): Promise<Page | undefined>
   /** Returns how many envelopes were deleted, or undefined if storage failed. */

@@ -8,6 +8,7 @@ import {
   MAILBOX_FRAME_BYTES_MAX,
   MAILBOX_PAGE_ENVELOPES_MAX,
 } from '../../protocol/mail/mailbox/limits.ts'
+import { refused } from '../../protocol/mail/mailbox/put-limits.ts'
 import { proofOfWorkAudience } from '../core/admission.ts'
 import { payerOf } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
@@ -24,6 +25,7 @@ const StoredEnvelope = s.object(
   },
   'StoredEnvelope',
 )
+const StoredEnvelopes = s.object({ stored: s.list(StoredEnvelope) }, 'StoredEnvelopes')
 const EnvelopePage = s.object(
   {
     messages: s.list(
@@ -44,15 +46,16 @@ const path = { id: s.peerId }
 
 export const envelopeRoutes: Routes = {
   'POST /v1/mailboxes/:id/messages': {
-    summary: 'Put an envelope into a mailbox',
+    summary: 'Put envelopes into a mailbox',
+    description: 'Send the envelopes that the response does not list again. An error refers to the first.',
     access: SENDER,
     path,
     query: mailboxQuery,
-    body: s.bytes('Priority, time to live, proof and envelope (protocol/mail/mailbox/README.md)'),
+    body: s.bytes('A batch of envelopes with their proofs (protocol/mail/mailbox/README.md)'),
     bytesMax: MAILBOX_FRAME_BYTES_MAX,
     responses: {
-      200: s.json('The envelope was already stored', StoredEnvelope),
-      201: s.json('The envelope has been stored', StoredEnvelope),
+      200: s.json('The listed envelopes were already stored', StoredEnvelopes),
+      201: s.json('The listed envelopes have been stored', StoredEnvelopes),
     },
     errors: {
       400: ['malformed'],
@@ -62,7 +65,7 @@ export const envelopeRoutes: Routes = {
       415: ['unsupported-media-type'],
       507: ['over-quota'],
     },
-    handler: putEnvelope,
+    handler: putEnvelopes,
   },
   'GET /v1/mailboxes/:id/messages': {
     summary: "Read a mailbox's envelopes without deleting them",
@@ -105,7 +108,7 @@ export const envelopeRoutes: Routes = {
 }
 
 const PUT_ERRORS: Readonly<Record<MailRefusal, readonly [ErrorStatus, string]>> = {
-  malformed: [400, 'the body must be a priority, a TTL, a proof and an envelope of 4, 16, 64 or 256 KiB'],
+  malformed: [400, 'the body must be a batch of puts, with envelopes of 4, 16, 64 or 256 KiB'],
   'too-large': [413, `the body must have at most ${MAILBOX_FRAME_BYTES_MAX} bytes`],
   'over-quota': [507, 'the mailbox is full for this priority and sender; try again later'],
   'rate-limited': [429, 'the mailbox is receiving too many envelopes; try again later'],
@@ -128,28 +131,24 @@ const PUT_ERRORS: Readonly<Record<MailRefusal, readonly [ErrorStatus, string]>> 
 }
 
 /** This request is idempotent: an envelope is only stored once. */
-async function putEnvelope(c: EdgeContext): Promise<Response> {
-  const body = c.get('bytes')
-
+async function putEnvelopes(c: EdgeContext): Promise<Response> {
   const stub = await deviceMailbox(c)
   if (stub === undefined) return refuseUnknownDevice(c)
-  const { outcome, id } = await stub.put(
+  const results = await stub.putBatch(
     await proofOfWorkAudience(c),
-    body,
+    c.get('bytes'),
     await addressTag(c.req.raw, c.env),
     await payerOf(c),
   )
-  if (!outcome.ok) {
-    const { reason, retryAfterMs } = outcome
+  const first = results[0]?.outcome ?? refused('malformed')
+  if (!first.ok) {
+    const { reason, retryAfterMs } = first
     return refuse(c, PUT_ERRORS[reason][0], reason, PUT_ERRORS[reason][1], { retryAfterMs })
   }
-  const { known, expiresAtMs } = outcome
-  const stored: s.TypeOf<typeof StoredEnvelope> = {
-    id: toBase64url(id ?? new Uint8Array()),
-    known,
-    expiresAt: expiresAtMs,
-  }
-  return c.json(stored, known ? 200 : 201)
+  const stored = results.flatMap(({ outcome, id = new Uint8Array() }): s.TypeOf<typeof StoredEnvelope>[] =>
+    outcome.ok ? [{ id: toBase64url(id), known: outcome.known, expiresAt: outcome.expiresAtMs }] : [],
+  )
+  return c.json({ stored }, stored.every(({ known }) => known) ? 200 : 201)
 }
 
 async function readEnvelopes(c: EdgeContext): Promise<Response> {

@@ -14,7 +14,7 @@ import { hostOf } from '../../../client/core/host/feature-registry.ts'
 import { connect, type Waypost } from '../../../client/index.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { accessMac, dayOf } from '../../../protocol/mail/crypto/put-proof.ts'
-import { encodePutRequest } from '../../../protocol/mail/frames.ts'
+import { encodePutBatch } from '../../../protocol/mail/frames.ts'
 import { AdminApi, tokenFor, withRetries } from '../../admin-api.ts'
 import { CommandError } from '../../command-error.ts'
 import { backUp, listObjects, readObjects, STORAGE } from './backup.ts'
@@ -129,7 +129,7 @@ class DrillData {
       day,
       mac: await accessMac(host.suite.hash, key, host.self.bytes, day, digest),
     } as const
-    const body = encodePutRequest({ priority: 'normal', ttlS: TTL_S, proof, envelope })
+    const body = encodePutBatch([{ priority: 'normal', ttlS: TTL_S, proof, envelope }])
     await this.#put(mailbox, 'POST', `v1/mailboxes/${host.self.id}/messages`, body)
     messages.add(digest.toString('hex'))
   }

@@ -93,6 +93,11 @@ export type PutOutcome =
   | { readonly ok: true; readonly known: boolean; readonly expiresAtMs: number }
   | { readonly ok: false; readonly reason: MailRefusal; readonly retryAfterMs: number }
 
+/** What a mailbox object returns for a put. The id and the sender are missing if the put was refused before its proof was verified. */
+export interface PutResult extends Partial<Pick<Put, 'id' | 'sender'>> {
+  readonly outcome: PutOutcome
+}
+
 export interface Amount {
   readonly envelopes: number
   readonly bytes: number

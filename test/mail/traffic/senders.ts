@@ -3,7 +3,7 @@
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { PRIORITIES, type Priority } from '../../../protocol/core/base/priority-queue.ts'
-import { encodePutRequest, type PutRequest } from '../../../protocol/mail/frames.ts'
+import { encodePutBatch, type PutRequest } from '../../../protocol/mail/frames.ts'
 import { accessProof, idOf, KIB, type MailOwner, newEnvelope } from '../participants.ts'
 import type { Ledger, Tracked } from './ledger.ts'
 import { sleep, type Transport } from './transport.ts'
@@ -102,16 +102,16 @@ const verdictOn = (reason: string, retryAfterMs: number): Answer =>
 function overHttp(way: Transport): Putting {
   return {
     async put({ text, network }, request) {
-      const what = { method: 'POST', body: encodePutRequest(request) }
+      const what = { method: 'POST', body: encodePutBatch([request]) }
       const response = await way
         .ask(`/v1/mailboxes/${text}/messages?network=${network}`, what)
         .catch(() => undefined)
       if (response === undefined) return NOBODY_KNOWS
       const body = (response.body ?? {}) as {
-        readonly known?: boolean
+        readonly stored?: readonly { readonly known: boolean }[]
         readonly error?: { readonly code: string; readonly retryAfterMs?: number }
       }
-      if (response.status < 300) return { known: body.known === true }
+      if (response.status < 300) return { known: body.stored?.[0]?.known === true }
       if (response.status >= 500) return NOBODY_KNOWS
       return verdictOn(body.error?.code ?? `${response.status}`, body.error?.retryAfterMs ?? 0)
     },

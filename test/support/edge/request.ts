@@ -11,6 +11,7 @@ export interface Answered {
   readonly body: {
     readonly error: { readonly code: string; readonly message: string; readonly retryAfterMs?: number }
     readonly messages: readonly { id: string; priority: string; hour: number; envelope: string }[]
+    readonly stored: readonly { id: string; known: boolean; expiresAt: number }[]
     readonly [field: string]: unknown
   }
 }
