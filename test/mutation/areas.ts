@@ -53,7 +53,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
   },
   documents: {
     mutate: within('protocol/documents', 'roster.ts', 'crypto/keys.ts', 'crypto/signatures.ts'),
-    tests: ['test/documents/{roster,signatures,keys,golden}.test.ts'],
+    tests: ['test/documents/{roster,signatures,epochs,keys,golden}.test.ts'],
   },
   hpke: {
     mutate: within('protocol/core/crypto', 'hpke.ts', 'equal-macs.ts'),

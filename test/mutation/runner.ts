@@ -92,7 +92,8 @@ export class Runner {
     if (this.#health === 'damaged') throw new Error('The previous mutant damaged this process.')
     const isNew = this.#health === 'new'
     this.#health = 'used'
-    this.#state.hitLimit = hitLimit
+    // Stryker allows 100 times the usual count, to leave room for shrinking a property's counterexample. We do not shrink.
+    this.#state.hitLimit = hitLimit && Math.max(hitLimit / 10, 10_000)
     if (testFilter === undefined) return this.#runStatic(activeMutant.id)
     for (const id of this.#inOrder(testFilter)) {
       await this.#testsIn(fileOf(id))

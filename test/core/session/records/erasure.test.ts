@@ -34,7 +34,7 @@ async function close(...ends: readonly End[]): Promise<void> {
   for (const end of ends) {
     end.rekeying.close()
     end.layer.close()
-    await end.layer.sweep(0)
+    expect(await end.hears(new Uint8Array())).toBe('closed')
   }
 }
 
@@ -56,6 +56,7 @@ it('a sender keeps one secret, and a receiver keeps a limited number for a limit
   expect(bob.secrets()).toBe(1 + EPOCHS_BEHIND_MAX)
   await bob.layer.sweep(OLD_EPOCH_MS)
   expect([bob.secrets(), bob.layer.wakeAtMs]).toEqual([2, OLD_EPOCH_MS + 1])
+  await alice.says('a second record in this epoch', GOSSIP)
   await close(alice, bob)
   expect([...alice.remaining('expanded'), ...bob.remaining('expanded'), bob.layer.wakeAtMs]).toEqual([
     undefined,

@@ -1,0 +1,72 @@
+// Tests which keys a member of a document can derive: from a password, from its envelope, and from the epochs before it joined.
+
+import { expect, it } from 'vitest'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import {
+  EpochKeys,
+  memberKeys,
+  memberRecord,
+  openEpochs,
+  passwordSeed,
+} from '../../protocol/documents/crypto/keys.ts'
+import { ZERO_HASH } from '../../protocol/documents/entry.ts'
+import { DocumentRoster, type RosterSlot } from '../../protocol/documents/roster.ts'
+import { oneRoundKey, oneRoundPlatform } from '../core/crypto/one-round.ts'
+import { suiteOf } from '../core/crypto/suites.ts'
+import { ed25519 } from '../core/group-encryption/members.ts'
+
+const suite = { ...(await suiteOf('native')), ed25519: async () => ed25519 }
+const newKeys = (isWriter = true) => EpochKeys.from(suite, suite.random(64), isWriter)
+const update = utf8('an update')
+
+async function writerWith(keys: EpochKeys, epoch: number, sealingKey?: Uint8Array) {
+  const member = await memberKeys(suite, suite.random(32))
+  const own = await memberRecord(suite, member)
+  const record = { ...own, sealingKey: sealingKey ?? own.sealingKey, role: 'write' as const }
+  const envelope = { epoch, previous: ZERO_HASH, bytes: await keys.envelopeFor(record, ZERO_HASH) }
+  const slot: RosterSlot = { ...record, number: 1, since: 1, until: Infinity, envelope }
+  return { member, slot }
+}
+
+it("salts a document's password with the network and the name", async () => {
+  const seed = await passwordSeed(oneRoundPlatform, 'demo', 'notes', 'secret')
+  expect(seed).toEqual(oneRoundKey('secret', 'waypost/1 document password["demo","notes"]'))
+})
+
+it('a new writer can read earlier epochs, but accepts no live edits in them', async () => {
+  const [old, current] = [await newKeys(), await newKeys()]
+  const roster = new DocumentRoster()
+  roster.epochs.push({ since: 1, previousKey: await current.seal('previous key', old.readKey) })
+  const { member, slot } = await writerWith(current, 1)
+  const epochs = await openEpochs(suite, roster, slot, member)
+  expect(epochs.map(({ readKey }) => readKey)).toEqual([old.readKey, current.readKey])
+  // Anyone who has the old read key can make this frame, because its write key is empty.
+  const forged = await (await EpochKeys.from(suite, old.readKey, true)).sealLive(update, true)
+  expect(await epochs[0]?.openLive(forged)).toBeUndefined()
+})
+
+it("a member who was added directly needs its identity's published key", async () => {
+  const [keys, published] = [await newKeys(), await suite.kem.keyPair(suite.random(32))]
+  const { member, slot } = await writerWith(keys, 0, published.publicKey)
+  const roster = new DocumentRoster()
+  expect(await openEpochs(suite, roster, slot, member)).toEqual([])
+  expect(await openEpochs(suite, roster, slot, { ...member, published: async () => published })).toHaveLength(
+    1,
+  )
+})
+
+it('a reader refuses a live edit if the platform cannot verify its signature', async () => {
+  const failing = { ...ed25519, verify: () => Promise.reject(new Error('invalid key')) }
+  const secret = suite.random(64)
+  const reader = await EpochKeys.from({ ...suite, ed25519: async () => failing }, secret, false)
+  const frame = await (await EpochKeys.from(suite, secret, true)).sealLive(update, true)
+  expect(await reader.openLive(frame)).toBeUndefined()
+})
+
+it('opens an empty plaintext, and refuses a live edit that was encrypted with other keys', async () => {
+  const keys = await newKeys()
+  expect(await keys.open('edit', await keys.seal('edit', NO_BYTES))).toEqual(NO_BYTES)
+  expect(await keys.open('edit', new Uint8Array(5))).toBeUndefined()
+  expect(await keys.openLive(await (await newKeys()).sealLive(update, false))).toBeUndefined()
+})
