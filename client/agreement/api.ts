@@ -19,9 +19,14 @@ export interface AgreementOptions<Value = unknown> extends CallOptions {
    */
   readonly members?: MemberList
   /**
-   * Decides whether we vote for another member's proposal, for example by asking the user. By default we
-   * approve everything except changes to a network's `supernodes`. If several open handles have this option, all must approve. Once the
-   * last of them has closed, we abstain until another one opens. Any answer other than `true` is a final no.
+   * Decides whether this client votes for another member's proposal, for example by asking the user. Any answer other than `true` is a
+   * final no. By default, the client approves everything except changes to a network's `supernodes`.
+   *
+   * If several open handles have this option, all must approve. Once the last of them has closed, the client abstains until another one
+   * opens.
+   *
+   * @example
+   * const agreement = await openAgreement(room, { approve: ({ key, value }) => confirm(`Set ${key} to ${value}?`) })
    */
   approve?(proposal: OpenProposal<Value | readonly PeerId[]>): boolean | Promise<boolean>
 }
@@ -37,10 +42,10 @@ export interface Agreement<Value = unknown> extends Handle {
   readonly members: readonly PeerId[]
   /** The members who cannot be reached at the moment. */
   readonly missing: readonly PeerId[]
-  /** True if we are a member and our vote is on this device. Other devices can read and propose, but get no calls of `approve`. */
+  /** True if you are a member and your vote is on this device. Your other devices can read and propose, but get no calls of `approve`. */
   readonly canVote: boolean
   /**
-   * Moves our vote from another device to this one. The move is a decision that all members approve automatically, so it needs a quorum,
+   * Moves your vote from another device to this one. The move is a decision that all members approve automatically, so it needs a quorum,
    * in which the other device counts if it is online.
    *
    * @example
@@ -96,7 +101,7 @@ export interface Proposal<Value = unknown> {
 
 /** A proposal that is waiting for your vote, as passed to `approve`. */
 export interface OpenProposal<Value = unknown> extends Proposal<Value> {
-  /** Aborted when our vote on this proposal is no longer needed. */
+  /** Aborted when your vote on this proposal is no longer needed. */
   readonly signal: AbortSignal
 }
 

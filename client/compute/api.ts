@@ -105,7 +105,7 @@ export interface AverageOptions extends CallOptions {
 /** The options of `compute.map()`. */
 export interface MapOptions<Result = unknown> extends Transfer {
   /**
-   * How many peers must return the same result before it is accepted. A result from our own worker needs no confirmation. Use 1 to
+   * How many peers must return the same result before it is accepted. A result from your own worker needs no confirmation. Use 1 to
    * trust every peer. Default: 2.
    */
   readonly copies?: number
@@ -126,7 +126,7 @@ export interface ResultInfo {
   /** The index of the input. */
   readonly index: number
   /**
-   * The peer that computed the result. Undefined if our own worker did, or if the result was saved before a
+   * The peer that computed the result. Undefined if your own worker did, or if the result was saved before a
    * reload.
    */
   readonly from: ComputePeer | undefined

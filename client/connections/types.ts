@@ -13,7 +13,7 @@ export interface HeldLink extends Disposable {
   readonly state: 'connecting' | 'up' | 'suspected' | 'released'
   readonly roundTripMs: number | undefined
   /**
-   * The most recently measured throughput of our streams to the peer. It is undefined until the streams have transferred data for one
+   * The most recently measured throughput of this client's streams to the peer. It is undefined until the streams have transferred data for one
    * second.
    */
   readonly rateKbps: number | undefined

@@ -59,6 +59,7 @@ export interface HandleEvents {
  * Every action on a closed handle fails with `closed`. Reading it and adding listeners stay harmless.
  */
 export interface Handle extends Closable {
+  /** The state of the handle's connection to the edge. */
   readonly state: HandleState
   /** Why the handle has closed or does not fully work. Undefined if all is well, or if you closed the handle or the client yourself. */
   readonly error: WaypostError | undefined
@@ -69,6 +70,7 @@ export interface Handle extends Closable {
    * addEventListener('pointermove', ({ x, y }) => room.updatePresence({ x, y }), { signal: room.signal })
    */
   readonly signal: AbortSignal
+  /** Listens to changes of `state` and `error`, and returns a function that removes the listener. */
   readonly on: (event: 'state', listener: HandleEvents['state']) => () => void
 }
 
@@ -115,9 +117,9 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
    * After `too-many-devices`, `device: true` removes the device that was seen least recently. `note` is reserved for `replaceIdentity()`.
    */
   readonly replace?: { readonly identity?: boolean; readonly device?: boolean; readonly note?: Uint8Array }
-  /** Never connect directly, so that peers do not learn this device's address. Default: false. */
+  /** Sends everything through the relay, so that peers do not learn this device's IP address. Default: false. */
   readonly relayOnly?: boolean
-  /** Use these STUN and TURN servers instead of the edge's. */
+  /** STUN and TURN servers to use instead of those that the edge provides. */
   readonly iceServers?: RTCIceServer[]
   /** Returns the `traceparent` of the application's own trace (W3C Trace Context). The edge adds its spans to that trace. */
   traceparent?(): string | undefined
@@ -431,7 +433,9 @@ export type PeerState = 'connected' | 'reconnecting'
 export interface Peer<Presence extends object = Fields> extends Contact {
   /** Unique for each tab. Use it as the React key. */
   readonly connectionId: string
+  /** Whether the peer can be reached at the moment. */
   readonly state: PeerState
+  /** The state that the peer shares with the room, such as its name or cursor. The peer chooses it, so do not trust it. */
   readonly presence: Partial<Presence>
   /** Undefined while the peer cannot be reached. `waypost.status().links` has the current round-trip time. */
   readonly via: Via | undefined
@@ -565,8 +569,11 @@ export interface ByteStream {
 export interface IncomingFile {
   /** The same whenever the same peer offers the same contents, also after a reload. It is safe to use as a file name. */
   readonly id: string
+  /** The file's name, as the sender gave it. */
   readonly name: string
+  /** The file's MIME type, as the sender gave it. */
   readonly type: string
+  /** The file's size in bytes. */
   readonly size: number
   /** What the sender passed to `sendFile`. It has not been validated. */
   readonly metadata: unknown
@@ -683,6 +690,7 @@ export interface RoomChannel<Message = unknown, Reply = unknown, From = Contact>
 
 /** The second argument of a `message` listener, which describes the sender and the delivery. */
 export interface MessageInfo<From> {
+  /** The sender. On a room's channel this is a `Peer`, which has the sender's presence. */
   readonly from: From
   /** Unique among all messages from this sender. */
   readonly id: string

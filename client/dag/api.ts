@@ -16,7 +16,7 @@ export interface DagOptions<Value = unknown, Entry = unknown> extends CallOption
    */
   // biome-ignore lint/suspicious/noConfusingVoidType: a function that accepts every vertex returns nothing
   apply?(vertex: Vertex<Value>, data: Map<string, Entry>): boolean | void
-  /** How long this member collects vertices before it proposes them. A longer time means fewer decisions. Default: 250. */
+  /** How long this member collects vertices before it proposes them, in milliseconds. A longer time means fewer decisions. Default: 250. */
   readonly batchMs?: number
 }
 
@@ -53,7 +53,7 @@ export interface DagEvents<Value = unknown> extends HandleEvents {
   vertex(vertex: Vertex<Value>): void
   /** A vertex has become final. All members get these events in the same order. */
   final(vertex: FinalVertex<Value>): void
-  /** A decision has made `size` vertices final. If `isSkipped` is true, we got only the resulting `data`, and no `final` events. */
+  /** A decision has made `size` vertices final. If `isSkipped` is true, this client got only the resulting `data`, and no `final` events. */
   checkpoint(checkpoint: {
     readonly number: number
     readonly size: number

@@ -84,7 +84,7 @@ export interface PeerSource {
 export interface NodePeer {
   readonly id: PeerId
   readonly connectionId: string
-  /** The name of the source that found the peer first, or 'incoming' if the peer found us. */
+  /** The name of the source that found the peer first, or 'incoming' if the peer made the contact. */
   readonly source: string
 }
 

@@ -24,7 +24,7 @@ export interface PrivateRoutesOptions extends CallOptions {
    */
   readonly trustedHops?: readonly PeerId[]
   /**
-   * Whether to exchange addresses with room members that also set this option. A peer that has our address can find out when we
+   * Whether to exchange addresses with room members that also set this option. A peer that has your address can find out when you
    * send messages. Default: false.
    */
   readonly shareAddress?: boolean
@@ -77,7 +77,7 @@ export interface PrivateStatus {
 
 /** The options of `send()` and `request()` on a private channel. */
 export interface PrivateSendOptions extends CallOptions {
-  /** The recipient's address, or a peer whose address we know because it has written to us or has shared the address in a room. */
+  /** The recipient's address, or a peer whose address is known because it has written to you or has shared the address in a room. */
   readonly to: string | Contact
 }
 

@@ -11,9 +11,9 @@ export interface FileTransfer {
   readonly name: string
   readonly size: number
   readonly metadata: unknown
-  /** The sender. Undefined for a file that we send. */
+  /** The sender. Undefined for a file that you send. */
   readonly from?: Contact
-  /** The recipient of a file that we send. Undefined if it goes to the whole room. */
+  /** The recipient of a file that you send. Undefined if it goes to the whole room. */
   readonly to?: To | undefined
   /** `offered` lasts until the recipient accepts. An outage only pauses a transfer, which stays `active`. */
   readonly state: 'offered' | 'active' | 'done' | 'failed'
@@ -24,7 +24,7 @@ export interface FileTransfer {
   /** The outcome for each peer, once a file for the whole room is `done`. */
   readonly results?: readonly FileResult[]
   readonly error?: HookError | undefined
-  /** Accepts a file that was offered to us, or sends our file again after a failure. */
+  /** Accepts a file that was offered to you, or sends your file again after a failure. */
   start(): void
   /** Declines or stops the transfer, and removes it from the list. */
   remove(): void

@@ -140,9 +140,14 @@ function seeAlso(mentions: readonly Declaration[], from: string, owner: Declarat
   return links.length === 0 ? [] : [`See ${new Intl.ListFormat('en-GB').format(links)}.`]
 }
 
+const markdownOf = (text: string) =>
+  text
+    .replace(/^@returns/m, '**Returns**')
+    .replaceAll('docs/reference/errors.md', '[docs/reference/errors.md](errors.md)')
+
 function paragraphsOf({ text, throws, examples }: Comment): readonly string[] {
   return [
-    ...(text ? [text] : []),
+    ...(text ? [markdownOf(text)] : []),
     ...throws.map((it) => {
       const [, types = '', when] = /^\{(.+?)\} ([\s\S]*)$/.exec(it) ?? []
       return `**Throws** \`${types}\`${types === 'WaypostError' ? ' with the [code](errors.md)' : ''} ${when}`
@@ -152,7 +157,7 @@ function paragraphsOf({ text, throws, examples }: Comment): readonly string[] {
 }
 
 function property({ code, comment, mentions }: Member, from: string, owner: Declaration): string {
-  const signature = code.replaceAll('readonly ', '')
+  const signature = code.replaceAll(/\breadonly (?=\w+\??[: ])/g, '')
   const isShort = !signature.includes('\n')
   const [text = '', ...rest] = paragraphsOf(comment)
   const head = `**\`${isShort ? signature : signature.split(':')[0]}\`**`

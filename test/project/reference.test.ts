@@ -75,7 +75,9 @@ ORIGINS = "https://my-app.example"
 \`\`\`
 
 Cloudflare limits each setting and secret to 5 KB. That is about 135 UUIDs in \`TOKENS_REVOKED\`, or 250 IPv4 ranges in \`ADDRESSES\`. For longer
-lists, use an [\`authorize\` hook](../guides/access.md) or Cloudflare's firewall.`
+lists, use an [\`authorize\` hook](../guides/access.md) or Cloudflare's firewall.
+
+The tokens in \`ROOM_TOKENS_PER_SECOND\` are those of a token bucket, and are unrelated to access tokens. A room allows a burst of two seconds.`
 
 const SECRETS_INTRO = `Secrets must not appear in \`wrangler.toml\`. Set each one with \`npx wrangler secret put NAME\`. [Operations](../operations.md#secrets) explains how to
 generate and rotate them.`

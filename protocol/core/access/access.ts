@@ -28,6 +28,7 @@ export interface Access {
    * read but not edit. By default there are none.
    */
   readonly readOnly?: readonly string[] | undefined
+  /** What the user may do: `join` rooms, `send` in them, share a `presence`, use `mail`, and use the `dht`. By default, all of these. */
   readonly rights?: readonly ('join' | 'send' | 'presence' | 'mail' | 'dht')[] | undefined
   /**
    * Whether the token can replace the user's identity, which cannot be undone. By default it can only if it has no `rooms`, `documents`,

@@ -60,6 +60,7 @@ export class WaypostError extends Error {
   /** @internal Lets the monitoring feature count errors by code. */
   declare static onError: ((code: ErrorCode) => void) | undefined
   override readonly name = 'WaypostError'
+  /** Identifies the kind of failure. */
   readonly code: ErrorCode
   /** Advice for the developer. `message` only says what happened, so it can be shown to users. */
   readonly hint: string

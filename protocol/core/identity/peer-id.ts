@@ -2,7 +2,10 @@
 // form of that multihash, which is how IPFS tools print it.
 
 declare const peerIdBrand: unique symbol
-/** A peer id in its text form. */
+/**
+ * A peer id in its text form. Applications use the unbranded type of the same name.
+ * @hidden
+ */
 export type PeerId = string & { readonly [peerIdBrand]: true }
 
 export const PEER_ID_BYTES = 32
