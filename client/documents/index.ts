@@ -185,9 +185,10 @@ export async function listDocuments(waypost: Waypost, options: CallOptions = {})
 }
 
 /**
- * Calls the listener with the list that is stored on this device, and again whenever it changes, for example because another user has
- * shared a document. Returns a function that stops watching. If the edge refuses this client, the listener gets the error, and you must
- * watch again once the user has signed in.
+ * Watches the user's list of documents, and returns a function that stops watching. The listener gets the list that is stored on this
+ * device, and is called again whenever it changes, for example because another user has shared a document.
+ *
+ * If the edge refuses this client, the listener gets the error, and you must watch again once the user has signed in.
  *
  * @example
  * const stop = watchDocuments(waypost, (documents) => console.log(documents.map(({ name }) => name)))
@@ -208,7 +209,7 @@ export function watchDocuments(waypost: Waypost, listener: ListListener): () => 
 }
 
 /**
- * Takes a shared document that has not been opened off the list, on all devices. The user stays a member, and can still open its URL.
+ * Removes an unopened shared document from the user's list, on all devices. The user stays a member, and can still open its URL.
  *
  * @example
  * for (const { url, sharedBy } of await listDocuments(waypost)) if (sharedBy === 'spammer') await dismissDocument(waypost, url)

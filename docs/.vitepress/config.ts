@@ -14,8 +14,8 @@ const OPEN_SECTIONS = 3
 
 const isReference = ({ text }: { text: string }) => text === 'Reference'
 
-/** The highlighter does not know these languages of our code blocks, and would warn about each block. */
-const PLAIN_LANGUAGES = ['caddyfile', 'conf', 'hex', 'introduction', 'malformed']
+/** Other code blocks, such as the frames in WIRE.md, are shown as plain text, because the highlighter would warn about each of them. */
+const HIGHLIGHTED = /^(?:[jt]sx?|javascript|typescript|vue|svelte|html|css|json|toml|yaml|ini|sh|sql|diff)$/
 
 function configureMarkdown(markdown: MarkdownRenderer): void {
   const { rules } = markdown.renderer
@@ -23,7 +23,7 @@ function configureMarkdown(markdown: MarkdownRenderer): void {
   rules.fence = (tokens, index, ...rest) => {
     const token = tokens[index]
     if (token.info === 'mermaid') return `<MermaidDiagram source="${encodeURIComponent(token.content)}" />`
-    if (PLAIN_LANGUAGES.includes(token.info)) token.info = 'txt'
+    if (!HIGHLIGHTED.test(token.info)) token.info = 'txt'
     return fence?.(tokens, index, ...rest) ?? ''
   }
   // The pages are plain Markdown, so Vue must not evaluate double braces in them.

@@ -5,25 +5,20 @@ import { slugOf } from '../../docs/.vitepress/slug.ts'
 export { slugOf }
 
 const FENCE = /^ *(`{3,})[^`\n]*\n[\s\S]*?^ *\1$/gm
-const LINK = /(!?)\[((?:[^[\]`]|`[^`]*`)*)\]\(([^)\s]+)\)/
+const LINK = /(!?)\[((?:!\[[^\]]*\]\([^)]*\)|[^[\]`]|`[^`]*`)*)\]\(([^)\s]+)\)/
 /** Code comes first among the alternatives, so that anything in it that looks like a link is skipped. */
 const CODE_OR_LINK = new RegExp(`${FENCE.source}|\`[^\`\n]*\`|${LINK.source}|\\b(src|href)="([^"]+)"`, 'gm')
 
-export interface Link {
-  /** The link's text, or undefined for an HTML attribute. */
-  readonly text: string | undefined
-  readonly target: string
-}
-
 /** Replaces the target of each relative link and image. If `targetOf` returns undefined, only the link's text remains. */
-export function mapLinks(markdown: string, targetOf: (link: Link) => string | undefined): string {
+export function mapLinks(markdown: string, targetOf: (target: string) => string | undefined): string {
   return markdown.replace(CODE_OR_LINK, (whole, _fence, bang, text, inline, attribute, quoted) => {
     const target: string | undefined = inline ?? quoted
-    if (target === undefined || /^[a-z]+:/.test(target)) return whole
-    const mapped = targetOf({ text, target })
+    if (target === undefined) return whole
+    const mapped = /^[a-z]+:/.test(target) ? target : targetOf(target)
     if (attribute) return mapped === undefined ? '' : `${attribute}="${mapped}"`
-    if (mapped !== undefined) return `${bang}[${text}](${mapped})`
-    return /^[\w.-]*[./][\w./-]*$/.test(text) ? `\`${text}\`` : text
+    const content = mapLinks(text, targetOf) // The text of a link may be an image.
+    if (mapped !== undefined) return `${bang}[${content}](${mapped})`
+    return /^[\w.-]*[./][\w./-]*$/.test(text) ? `\`${text}\`` : content
   })
 }
 

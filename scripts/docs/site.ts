@@ -62,7 +62,11 @@ function examplePage(name: string): string {
     `# ${name}`,
     ...(picture ? [`![A screenshot of the ${name} example](../${picture})`] : []),
     ...(files.includes('index.html')
-      ? ['To create your own copy of this example and run it:', codeBlock('sh', commands)]
+      ? [
+          'To create your own copy of this example and run it:',
+          codeBlock('sh', commands),
+          'It also uses the [shared files](shared), which `init` copies into your app.',
+        ]
       : ['The [examples](README.md) have these files in common.']),
     ...files.flatMap((file) => [
       `## ${file}`,
@@ -75,7 +79,7 @@ function examplePage(name: string): string {
 function collectPages(own: readonly string[], examples: readonly string[]): Map<string, string> {
   const pages = new Map([...own, 'examples/README.md'].map((path) => [path, read(path)]))
   for (const [from, markdown] of [...pages])
-    mapLinks(markdown, ({ target }) => {
+    mapLinks(markdown, (target) => {
       const { path } = resolve(from, target)
       const page = [path, `${path}/README.md`].find((it) => it.endsWith('.md') && existsSync(join(root, it)))
       if (page && !pages.has(page)) pages.set(page, read(page))
@@ -131,7 +135,7 @@ export function assembleSite({ repository, base }: SiteOptions = {}): Site {
   for (const [path, markdown] of pages)
     files.set(
       routeOf(path),
-      mapLinks(markdown, ({ target }) => siteLink(path, target)),
+      mapLinks(markdown, (target) => siteLink(path, target)),
     )
 
   const sections = sectionsOf(read(CONTENTS))

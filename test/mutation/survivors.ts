@@ -36,7 +36,7 @@ export interface Explained {
   readonly mutant: string
 }
 
-/** Reads `survivors/AREA.md`, in which a heading names a file, and a paragraph explains the mutants that are indented below it. */
+/** Reads an area's file in `survivors/`, in which a heading names a source file, and a paragraph explains the mutants that are indented below it. */
 export function readExplained(area: string): Explained[] {
   const path = join(import.meta.dirname, 'survivors', `${area}.md`)
   if (!existsSync(path)) return []

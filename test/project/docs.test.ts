@@ -6,6 +6,7 @@ import { describe, expect, it } from 'vitest'
 import { HINTS } from '../../protocol/core/base/errors.ts'
 import { IDENTITY_HINTS } from '../../protocol/core/base/identity-errors.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
+import { mapLinks } from '../../scripts/docs/markdown.ts'
 import { assembleSite } from '../../scripts/docs/site.ts'
 import { root } from '../../scripts/paths.ts'
 import { SETTINGS } from '../../scripts/wrangler-vars.ts'
@@ -96,6 +97,13 @@ describe('the documentation site', () => {
 
   it('lists every page in docs/README.md', () => {
     expect(unlisted).toEqual([])
+  })
+
+  it('rewrites an image inside a link, and leaves code alone', () => {
+    const markdown = '[<img src="a">](b) [![alt](a)](b) `[c](d)` [e](https://e.example)'
+    expect(mapLinks(markdown, (target) => target.toUpperCase())).toBe(
+      '[<img src="A">](B) [![alt](A)](B) `[c](d)` [e](https://e.example)',
+    )
   })
 
   it('links to source files only if the address of the repository is known', () => {

@@ -91,7 +91,7 @@ function settingsPage(): string {
   const entryOf = ({ name, description, default: value, min, max, isSecret }: (typeof all)[number]) => {
     const range = min === undefined ? '' : ` Range: ${min} to ${max}.`
     // The links in descriptions are relative to docs/.
-    const text = mapLinks(description, ({ target }) => `../${target}`)
+    const text = mapLinks(description, (target) => `../${target}`)
     return `### \`${name}\`\n\n${text}.${isSecret ? '' : `\n\nDefault: ${value}.${range}`}`
   }
   const groups = Map.groupBy(
