@@ -20,15 +20,16 @@ const KINDS = ['create', 'invite', 'add', 'join', 'replace', 'leave', 'remove'] 
 
 /**
  * Reads the input as roster entries whose signatures are valid, and returns the kinds of those that the roster accepts. Each entry is a kind,
- * a signer, the length of its body and the start of its body. The rest of the body is zeros, so that the input can be short.
+ * a signer, the length of its body and the start of its body. The rest of the body repeats the roster's version, so that the input can be
+ * short and each new member still has different keys.
  */
 function rosterAfter(bytes: Uint8Array) {
   const roster = new DocumentRoster()
   const from = new Reader(bytes)
   while (from.remaining > 0) {
     const [kind = 'create', signer, body] = [KINDS[from.u8()], from.u8(), new Uint8Array(from.u16())]
-    body.set(from.bytes(from.u8()).subarray(0, body.length))
     const { version } = roster
+    body.fill(version).set(from.bytes(from.u8()).subarray(0, body.length))
     const entry = {
       kind,
       signer,

@@ -17,13 +17,17 @@ const DECODER =
 describe('the fuzzing corpus', () => {
   it.each(FEATURES)('passes the checks for every decoder of %s', async (feature) => {
     const decoders = byName(await loadDecoders(feature))
+    const withoutValidInput = new Set(decoders.keys())
     for (const entry of readCorpus(feature)) {
       const [name, input] = entry
       expect([...decoders.keys()], 'The corpus names a decoder that does not exist').toContain(name)
-      await checkDecoder(decoders.get(name)!, input).catch((cause) => {
+      const value = await checkDecoder(decoders.get(name)!, input).catch((cause) => {
         throw new Error(`This input fails: ${lineOf(entry)}`, { cause })
       })
+      if (value !== undefined) withoutValidInput.delete(name)
     }
+    // A change of format makes the old inputs invalid, and the fuzzer may never find a valid one by itself.
+    expect([...withoutValidInput], 'Add an input that these decoders accept').toEqual([])
   })
 })
 
