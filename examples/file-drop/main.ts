@@ -13,7 +13,11 @@ import {
   showStatus,
 } from '../shared/ui.ts'
 
-const roomName = `drop-${secretInUrl()}`
+// The edge sees the room's name, but never the whole password. Passwords need HTTPS, which `npx waypost dev --host` lacks.
+const secret = secretInUrl()
+const roomName = `drop-${secret.slice(0, 16)}`
+const password = isSecureContext ? secret : undefined
+
 $<HTMLImageElement>('#qr').src =
   `data:image/svg+xml,${encodeURIComponent(renderSVG(location.href, { border: 3 }))}`
 $<HTMLInputElement>('#link').value = location.href
@@ -21,7 +25,7 @@ $('#local').hidden = location.hostname !== 'localhost'
 $('#invite').onclick = copyLink
 
 const waypost = await connect('/edge').catch(fail)
-const room = await waypost.join(roomName, { presence: { name: guestName() } }).catch(fail)
+const room = await waypost.join(roomName, { password, presence: { name: guestName() } }).catch(fail)
 const files = room.channel('files')
 const showRoom = () => showPeople([room, ...room.peers].map(({ presence }) => presence.name))
 for (const event of ['join', 'leave', 'update'] as const) room.on(event, showRoom)

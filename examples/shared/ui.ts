@@ -79,7 +79,7 @@ export function fail(error: Error): never {
  * a second tab gets the same one.
  */
 export function secretInUrl(): string {
-  const bytes = crypto.getRandomValues(new Uint8Array(16))
+  const bytes = crypto.getRandomValues(new Uint8Array(20))
   localStorage.secret ??= Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('')
   history.replaceState(null, '', location.hash || `#${localStorage.secret}`)
   window.onhashchange = () => location.reload()

@@ -20,7 +20,9 @@ interface Presence {
   isHidden: boolean
 }
 
-const roomName = `call-${secretInUrl()}`
+// The edge sees the room's name, but never the whole password.
+const password = secretInUrl()
+const roomName = `call-${password.slice(0, 16)}`
 const nameInput = $<HTMLInputElement>('#name')
 const joinButton = $<HTMLButtonElement>('#join')
 nameInput.value = guestName()
@@ -38,7 +40,7 @@ async function join() {
   const camera = await navigator.mediaDevices.getUserMedia({ audio: true, video: true })
   showStatus('connecting')
   const room = await connect('/edge')
-    .then((waypost) => waypost.join<Presence>(roomName, { presence: { name: nameInput.value } }))
+    .then((waypost) => waypost.join<Presence>(roomName, { password, presence: { name: nameInput.value } }))
     .catch((error) => {
       for (const track of camera.getTracks()) track.stop()
       return fail(error)

@@ -13,7 +13,7 @@ import { TestBrowser } from '../../test/support/browser.ts'
 import { root } from '../paths.ts'
 import { furnishWorkspace, withExample } from './stage.ts'
 
-const WINDOW = { width: 710, height: 470 }
+const WINDOW = { width: 710, height: 510 }
 const MARGIN = 14
 const TITLE_BAR = 34
 const FRAMES_PER_SECOND = 20
@@ -30,8 +30,8 @@ function drawPointer(): void {
 }
 
 /** Returns functions that use a page at a person's speed. They follow the clock, so a slow machine drops steps instead of slowing down. */
-async function personAt(page: Page) {
-  let at = { x: 560, y: 300 }
+async function personAt(page: Page, x: number, y: number) {
+  let at = { x, y }
   await page.setViewportSize(WINDOW)
   await page.evaluate(drawPointer)
   await page.mouse.move(at.x, at.y)
@@ -72,7 +72,7 @@ async function personAt(page: Page) {
 type Person = Awaited<ReturnType<typeof personAt>>
 
 async function playAda(ada: Person): Promise<void> {
-  await ada.click(ada.text('Invite the beta testers'), 330, 600)
+  await ada.click(ada.text('Invite the beta testers'), 270, 600)
   await ada.enter()
   await ada.type('Write the announcement')
   await ada.point(ada.text('Record the demo'), 290, 700)
@@ -82,18 +82,18 @@ async function playAda(ada: Person): Promise<void> {
   await ada.click(ada.field, 300, 500)
   await ada.type('The plan is ready. Ship it?')
   await ada.enter()
-  await ada.point(ada.text('The plan is ready'), 330, 700)
+  await ada.point(ada.text('The plan is ready'), 250, 700)
 }
 
 async function playBob(bob: Person): Promise<void> {
   await bob.point(bob.text('Before Friday'), 220, 800)
-  await bob.click(bob.text('Record the demo'), 380, 600)
+  await bob.click(bob.text('Record the demo'), 290, 600)
   await bob.type(' (done!)')
   await bob.point(bob.text('Write the'), 260, 700)
   await bob.point(bob.text('Invite the beta testers'), 230, 700)
   await sleep(700)
   await bob.click(bob.chat, 120, 600)
-  await bob.point(bob.text('meet you'), 290, 900)
+  await bob.point(bob.text('meet you'), 290, 700)
   await bob.text('Ship it?').waitFor()
   await bob.click(bob.field, 300, 500)
   await bob.type('Let’s go!')
@@ -153,7 +153,7 @@ try {
   await drawWindows(await browser.emptyPage())
   await withExample(browser, 'workspace', async (open) => {
     const [adaPage, bobPage] = await furnishWorkspace(open)
-    const [ada, bob] = [await personAt(adaPage), await personAt(bobPage)]
+    const [ada, bob] = [await personAt(adaPage, 440, 330), await personAt(bobPage, 570, 230)]
     const recordings = [await record(adaPage, 'ada'), await record(bobPage, 'bob')]
     await sleep(1_000)
     const start = Date.now() / 1_000
