@@ -28,9 +28,7 @@ export function DocumentView({
   const isClosed = state === 'closed'
   return (
     <>
-      <Heading title={title}>
-        {isClosed ? 'Closed' : saved ? SAVED[saved] : 'Opening…'} · End-to-end encrypted
-      </Heading>
+      <Heading title={title}>{isClosed ? 'Closed' : saved ? SAVED[saved] : 'Opening…'}</Heading>
       <Problem error={error} />
       {page && (
         <div className="document">

@@ -72,8 +72,7 @@ function SignIn({ onSignedIn }: { onSignedIn(login: Login): void }) {
     <main className="welcome card stack">
       <h1>Sign in to Workspace</h1>
       <p className="muted">
-        Chat, documents and files for your team, end-to-end encrypted. Open a private window to be a second
-        person.
+        Chat, documents and files for your team. Open a private window to be a second person.
       </p>
       {TEAM.map(({ id, name }) => (
         <button key={id} type="button" disabled={isPending} onClick={() => signIn(id)}>
