@@ -7,6 +7,7 @@ const nameInput = $<HTMLInputElement>('#name')
 const textInput = $<HTMLInputElement>('#text')
 nameInput.value = guestName()
 $('#invite').onclick = copyLink
+$('#deploy-hint').hidden = import.meta.env.PROD
 
 // Join a room. After a lost connection, the client rejoins by itself.
 const waypost = await connect('/edge').catch(fail)

@@ -37,7 +37,9 @@ $('form').onsubmit = async (event) => {
 
 async function join() {
   if (!isSecureContext) throw new Error('The camera works only over HTTPS, or on localhost.')
-  const camera = await navigator.mediaDevices.getUserMedia({ audio: true, video: true })
+  const camera = await navigator.mediaDevices.getUserMedia({ audio: true, video: true }).catch((cause) => {
+    throw new Error(`The camera or the microphone is not available: ${cause.message}`, { cause })
+  })
   showStatus('connecting')
   const room = await connect('/edge')
     .then((waypost) => waypost.join<Presence>(roomName, { password, presence: { name: nameInput.value } }))
