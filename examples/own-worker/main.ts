@@ -4,7 +4,7 @@ import { $, avatar, fail, guestName, showStatus } from '../shared/ui.ts'
 
 const response = await fetch('/api/room').catch(fail)
 if (!response.ok) fail(new Error(`The Worker answered with status ${response.status}.`))
-const roomName = await response.text()
+const roomName: string = (await response.json()).name
 $('#room').textContent = roomName
 
 const waypost = await connect('/edge').catch(fail)
