@@ -2,7 +2,7 @@
 
 import { decodeMessage, decodeVertex, EDGE_FRAME, PROOF } from '../../protocol/agreement/crypto/wire.ts'
 import { tryDecode } from '../../protocol/core/base/codec.ts'
-import { pureHash } from '../../protocol/core/crypto/noble.ts'
+import { pureHash } from '../../protocol/core/crypto/noble-classical.ts'
 import { type Decoders, ofCodec } from '../support/decoder.ts'
 
 export const decoders: Decoders = {

@@ -9,7 +9,8 @@ import { pageScript } from '../support/page-script.ts'
 /** The work of a middle hop: it decrypts each cell from the incoming link, opens its box, and encrypts the result for the next link. */
 const HOP_WORK = `
 import { openSuite } from './client/core/index.ts'
-import { pureAead, pureHash, pureKem } from './protocol/core/crypto/noble.ts'
+import { pureAead } from './protocol/core/crypto/noble.ts'
+import { pureHash, pureKem } from './protocol/core/crypto/noble-classical.ts'
 import { peerIdText } from './protocol/core/identity/peer-id.ts'
 import { openBox, sealBoxes } from './protocol/private/crypto/boxes.ts'
 

@@ -8,7 +8,7 @@ import {
   type PrivateRoutes,
   type PrivateRoutesOptions,
 } from '../../client/private/index.ts'
-import { pureHash } from '../../protocol/core/crypto/noble.ts'
+import { pureHash } from '../../protocol/core/crypto/noble-classical.ts'
 import { toySuite } from '../sim/toy-suite.ts'
 
 export interface PrivatePeer {

@@ -2,6 +2,7 @@
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { lazy } from '../../../protocol/core/base/promises.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { SIZES, type SigningKey, type Suite } from '../../../protocol/core/crypto/suite.ts'
 import { nativeSuite } from '../../../protocol/core/crypto/webcrypto.ts'
@@ -9,20 +10,24 @@ import { identityFromSeed, type Identity as Peer, sessionOf } from '../../../pro
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { SESSION_BYTES } from '../../../protocol/core/wire/frame-registry.ts'
 import type { IdentitySecret, SignOutOptions } from '../api.ts'
+import { loadFailed } from '../base/lazy-code.ts'
 import type { PassStore } from './pass-store.ts'
 import type { Storage } from './storage.ts'
 
-let chosen: Promise<Suite> | undefined
+const sharedSuite = lazy(loadSuite)
 
 /** Resolves to the best implementation of each algorithm. If the platform lacks an algorithm, a JavaScript implementation is loaded. */
-export function openSuite(): Promise<Suite> {
+export const openSuite = (): Promise<Suite> => sharedSuite()
+
+function loadSuite(): Promise<Suite> {
   // A page on plain http has no `crypto.subtle`.
   const subtle = (globalThis.crypto as Crypto | undefined)?.subtle as unknown as Subtle | undefined
   const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
-  chosen ??= nativeSuite(subtle as Subtle, random).catch(async () =>
-    (await import('../../../protocol/core/crypto/suite-selector.ts')).chooseSuite({ subtle, random }),
+  return nativeSuite(subtle as Subtle, random).catch(() =>
+    import('../../../protocol/core/crypto/suite-selector.ts')
+      .then((code) => code.chooseSuite({ subtle, random }))
+      .catch(loadFailed),
   )
-  return chosen
 }
 
 export interface Identity {

@@ -73,7 +73,11 @@ export function mixedKem(subtle: Subtle, mlkem: Lattice, random: Suite['random']
 /** The PKCS #8 header for an X25519 private key (RFC 8410). WebCrypto cannot import raw private keys. */
 const PKCS8_X25519 = Uint8Array.of(0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x6e, 4, 0x22, 4, 0x20)
 
-async function curveKey(subtle: Subtle, secret: Uint8Array): Promise<{ key: object; publicKey: Uint8Array }> {
+/** Imports an X25519 private key. Rejects if the platform lacks the algorithm. */
+export async function curveKey(
+  subtle: Subtle,
+  secret: Uint8Array,
+): Promise<{ key: object; publicKey: Uint8Array }> {
   // WebKitGTK refuses a key that begins with a zero byte (2026-12, https://webkit.org/b/307095). Setting the lowest bit avoids that, and
   // X25519 ignores this bit.
   const nonZero = secret.with(0, (secret[0] as number) | 1)

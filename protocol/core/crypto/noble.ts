@@ -1,31 +1,12 @@
-// JavaScript implementations of all algorithms, from the noble libraries. They are loaded only if the platform lacks an
-// algorithm, or by tests that need fixed randomness.
+// JavaScript implementations of the algorithms that are new to WebCrypto, from the noble libraries. They are loaded only if the platform
+// lacks an algorithm, or by tests that need fixed randomness.
 
 import { chacha20poly1305 } from '@noble/ciphers/chacha.js'
-import { expand, extract } from '@noble/hashes/hkdf.js'
-import { hmac } from '@noble/hashes/hmac.js'
-import { sha256 } from '@noble/hashes/sha2.js'
 import { sha3_256, shake256 } from '@noble/hashes/sha3.js'
-import { ml_kem768_x25519 } from '@noble/post-quantum/hybrid.js'
 import { ml_dsa65 } from '@noble/post-quantum/ml-dsa.js'
 import { ml_kem768 } from '@noble/post-quantum/ml-kem.js'
 import { concat } from '../base/bytes.ts'
-import {
-  type Aead,
-  checkSize,
-  type Encapsulated,
-  type Hash,
-  type Kem,
-  SIZES,
-  type Signatures,
-} from './suite.ts'
-
-export const pureHash: Hash = {
-  sha256: async (...parts) => sha256(concat(parts)),
-  hmac: async (key, ...parts) => hmac(sha256, key, concat(parts)),
-  extract: async (salt, secret) => extract(sha256, secret, salt),
-  expand: async (key, info, length) => expand(sha256, key, info, length),
-}
+import { type Aead, checkSize, SIZES, type Signatures } from './suite.ts'
 
 export const pureAead: Aead = {
   key: async (bytes) => {
@@ -43,39 +24,6 @@ export const pureAead: Aead = {
       },
     }
   },
-}
-
-/** X-Wing in JavaScript, using the given source of randomness. */
-export function pureKem(random: (length: number) => Uint8Array): Kem {
-  return {
-    keyPair: async (seed) => {
-      checkSize(seed, SIZES.kemSeed)
-      const { publicKey, secretKey } = ml_kem768_x25519.keygen(seed)
-      return {
-        publicKey,
-        decapsulate: async (ciphertext) => {
-          if (ciphertext.length !== SIZES.kemCiphertext) return undefined
-          try {
-            return ml_kem768_x25519.decapsulate(ciphertext, secretKey)
-          } catch {
-            return undefined
-          }
-        },
-      }
-    },
-    encapsulate: async (publicKey) => encapsulateWith(publicKey, random(64)),
-  }
-}
-
-/** Encapsulates a secret using the given 64 random bytes. It is exported so that tests can use fixed randomness. */
-export function encapsulateWith(publicKey: Uint8Array, randomness: Uint8Array): Encapsulated | undefined {
-  if (publicKey.length !== SIZES.kemPublicKey) return undefined
-  try {
-    const { cipherText, sharedSecret } = ml_kem768_x25519.encapsulate(publicKey, randomness)
-    return { ciphertext: cipherText, sharedSecret }
-  } catch {
-    return undefined
-  }
 }
 
 export function pureSignatures(random: (length: number) => Uint8Array): Signatures {

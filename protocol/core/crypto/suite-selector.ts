@@ -1,10 +1,10 @@
 // Chooses an implementation for each algorithm. It uses WebCrypto for the algorithms that the platform supports, and JavaScript for the
 // rest.
 
-import { mixedKem, nativeLattice } from './hybrid-kem.ts'
-import { nobleLattice, pureAead, pureHash, pureKem, pureSignatures } from './noble.ts'
+import { curveKey, mixedKem, nativeLattice } from './hybrid-kem.ts'
+import { nobleLattice, pureAead, pureSignatures } from './noble.ts'
 import type { Subtle } from './subtle-crypto.ts'
-import type { Backend, Kem, Signatures, Suite } from './suite.ts'
+import type { Backend, Hash, Kem, Signatures, Suite } from './suite.ts'
 import { nativeAead, nativeHash, nativeKem, nativeSignatures } from './webcrypto.ts'
 
 export interface SuiteOptions {
@@ -26,7 +26,7 @@ const signProbe = async (signatures: Signatures) => (await signatures.signingKey
 export async function chooseSuite({ subtle, random }: SuiteOptions): Promise<Suite> {
   // Probe all algorithms in parallel, because the platform runs them on several threads.
   const [hash, aead, signatures, kem] = await Promise.all([
-    choose(subtle, nativeHash, async () => {}, pureHash),
+    chooseHash(subtle),
     choose(subtle, nativeAead, (aead) => aead.key(PROBE), pureAead),
     choose(subtle, nativeSignatures, signProbe, pureSignatures(random)),
     chooseKem(subtle, random),
@@ -39,6 +39,11 @@ export async function chooseSuite({ subtle, random }: SuiteOptions): Promise<Sui
     random,
     status: { hash: hash.backend, aead: aead.backend, kem: kem.backend, signature: signatures.backend },
   }
+}
+
+async function chooseHash(subtle: Subtle | undefined): Promise<Chosen<Hash>> {
+  if (subtle !== undefined) return { part: nativeHash(subtle), backend: 'native' }
+  return { part: (await import('./noble-classical.ts')).pureHash, backend: 'pure' }
 }
 
 async function choose<Part>(
@@ -73,6 +78,12 @@ async function chooseKem(subtle: Subtle | undefined, random: SuiteOptions['rando
   if (part !== undefined) return { part, backend: 'native' }
   const mixed =
     (await tryPlatform(subtle, (subtle) => mixedKem(subtle, nativeLattice(subtle), random), makeKey)) ??
-    (await tryPlatform(subtle, (subtle) => mixedKem(subtle, nobleLattice(random), random), makeKey))
-  return mixed === undefined ? { part: pureKem(random), backend: 'pure' } : { part: mixed, backend: 'mixed' }
+    // Only the X25519 half needs a test here. Creating an ML-KEM key in JavaScript would delay the first message on a slow phone.
+    (await tryPlatform(
+      subtle,
+      (subtle) => mixedKem(subtle, nobleLattice(random), random),
+      () => curveKey(subtle as Subtle, PROBE),
+    ))
+  if (mixed !== undefined) return { part: mixed, backend: 'mixed' }
+  return { part: (await import('./noble-classical.ts')).pureKem(random), backend: 'pure' }
 }

@@ -2,7 +2,8 @@
 // the SHA-256, and the first and last bytes, which help to explain a difference.
 
 import { createHash } from 'node:crypto'
-import { pureAead, pureHash, pureKem, pureSignatures } from '../../../protocol/core/crypto/noble.ts'
+import { pureAead, pureSignatures } from '../../../protocol/core/crypto/noble.ts'
+import { pureHash, pureKem } from '../../../protocol/core/crypto/noble-classical.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 
 /** Returns pseudorandom bytes that are the same in each run. */

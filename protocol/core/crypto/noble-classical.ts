@@ -1,0 +1,49 @@
+// JavaScript implementations of SHA-256, and of X-Wing including its X25519 half. Only pages on plain HTTP and browsers without X25519 need
+// them, so they are separate from noble.ts, which most phones download before their first message.
+
+import { expand, extract } from '@noble/hashes/hkdf.js'
+import { hmac } from '@noble/hashes/hmac.js'
+import { sha256 } from '@noble/hashes/sha2.js'
+import { ml_kem768_x25519 } from '@noble/post-quantum/hybrid.js'
+import { concat } from '../base/bytes.ts'
+import { checkSize, type Encapsulated, type Hash, type Kem, SIZES } from './suite.ts'
+
+export const pureHash: Hash = {
+  sha256: async (...parts) => sha256(concat(parts)),
+  hmac: async (key, ...parts) => hmac(sha256, key, concat(parts)),
+  extract: async (salt, secret) => extract(sha256, secret, salt),
+  expand: async (key, info, length) => expand(sha256, key, info, length),
+}
+
+/** X-Wing in JavaScript, using the given source of randomness. */
+export function pureKem(random: (length: number) => Uint8Array): Kem {
+  return {
+    keyPair: async (seed) => {
+      checkSize(seed, SIZES.kemSeed)
+      const { publicKey, secretKey } = ml_kem768_x25519.keygen(seed)
+      return {
+        publicKey,
+        decapsulate: async (ciphertext) => {
+          if (ciphertext.length !== SIZES.kemCiphertext) return undefined
+          try {
+            return ml_kem768_x25519.decapsulate(ciphertext, secretKey)
+          } catch {
+            return undefined
+          }
+        },
+      }
+    },
+    encapsulate: async (publicKey) => encapsulateWith(publicKey, random(64)),
+  }
+}
+
+/** Encapsulates a secret using the given 64 random bytes. */
+function encapsulateWith(publicKey: Uint8Array, randomness: Uint8Array): Encapsulated | undefined {
+  if (publicKey.length !== SIZES.kemPublicKey) return undefined
+  try {
+    const { cipherText, sharedSecret } = ml_kem768_x25519.encapsulate(publicKey, randomness)
+    return { ciphertext: cipherText, sharedSecret }
+  } catch {
+    return undefined
+  }
+}
