@@ -69,11 +69,12 @@ export class PageClient {
     room: string,
     options: Omit<ConnectOptions, 'token'> = {},
     presence: { [key: string]: Plain } = {},
+    joinOptions: { password?: string } = {},
   ): Promise<this> {
     this.id = await this.page.evaluate(
-      async ([edge, name, options, presence]) => {
+      async ([edge, name, options, presence, joinOptions]) => {
         const waypost = await sdk.connect(edge, options as ConnectOptions)
-        const room = await waypost.join(name, { presence: JSON.parse(presence) as Fields })
+        const room = await waypost.join(name, { ...joinOptions, presence: JSON.parse(presence) as Fields })
         const received: Received[] = []
         const events: string[] = []
         globalThis.tab = { waypost, room, received, events }
@@ -85,7 +86,7 @@ export class PageClient {
           room.on(event, ({ id }) => events.push(`${event} ${id}`))
         return waypost.id
       },
-      [edge, room, options, JSON.stringify(presence)] as const,
+      [edge, room, options, JSON.stringify(presence), joinOptions] as const,
     )
     return this
   }

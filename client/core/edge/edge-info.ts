@@ -54,8 +54,6 @@ export interface EdgeInfo {
   readonly dateMs?: number | undefined
 }
 
-const ANSWER_TIMEOUT_MS = 10_000
-
 /** Returns a signal that also aborts when the client closes, so that no request keeps a process alive. */
 export function untilClosed(
   { client }: EdgeAddress,
@@ -68,25 +66,16 @@ export function untilClosed(
 export const isTemporaryStatus = (status: number) => status >= 500 || status === 429 || status === 408
 
 /**
- * Requests the edge's description, and stores the fallback edges listed in it. Rejects with `edge-unreachable` or `quota` if the failure is
+ * Reads the edge's description, and stores the fallback edges listed in it. Rejects with `edge-unreachable` or `quota` if the failure is
  * temporary, and with `not-allowed` or `version-mismatch` if a retry would not help.
  */
-export async function requestEdgeInfo(
-  edge: EdgeAddress,
-  signal = AbortSignal.timeout(ANSWER_TIMEOUT_MS),
-): Promise<EdgeInfo> {
+export async function readEdgeInfo(edge: EdgeAddress, answer: Promise<Response>): Promise<EdgeInfo> {
   const { url } = edge
-  const { network, identity, failures } = edge.client
-  const address = edge.address('v1/bootstrap')
-  // The response includes a ticket for reporting direct connection attempts, which is valid only for this endpoint.
-  address.searchParams.set('tab', identity.connectionId)
+  const { network, failures } = edge.client
   let response: Response
   let text: string
   try {
-    response = await fetch(address, {
-      signal: untilClosed(edge, signal),
-      headers: { Accept: 'application/json' },
-    })
+    response = await answer
     text = await response.text()
   } catch (cause) {
     throw noAnswerError(url, cause)

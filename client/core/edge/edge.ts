@@ -62,6 +62,8 @@ const MARGIN_MS = 300_000
  */
 const REFUSAL_MS = 2 * RECONNECT_MAX_MS
 
+const INFO_TIMEOUT_MS = 10_000
+
 export class Edge {
   /** The edge's base URL, which always ends in a slash. */
   readonly url: URL
@@ -184,10 +186,17 @@ export class Edge {
     return !!(this.info ?? this.#held)
   }
 
-  async refreshInfo(signal?: AbortSignal): Promise<EdgeInfo> {
-    const { requestEdgeInfo } = await import('./edge-info.ts').catch(loadFailed)
+  /** The request is sent while the code that reads the answer loads, which saves the first direct connection a round trip. */
+  async refreshInfo(signal = AbortSignal.timeout(INFO_TIMEOUT_MS)): Promise<EdgeInfo> {
+    const { identity, closed = signal } = this.client
+    const address = this.address('v1/bootstrap')
+    // The response includes a ticket for reporting direct connection attempts, which is valid only for this endpoint.
+    address.searchParams.set('tab', identity.connectionId)
+    const answer = fetch(address, { signal: AbortSignal.any([signal, closed]) })
+    answer.catch(() => {}) // It is awaited below, unless the download fails first.
+    const { readEdgeInfo } = await import('./edge-info.ts').catch(loadFailed)
     try {
-      this.info = await requestEdgeInfo(this, signal)
+      this.info = await readEdgeInfo(this, answer)
       this.problem = undefined
       return this.info
     } catch (error) {

@@ -22,7 +22,7 @@ import {
 } from '../../../protocol/core/link/machine.ts'
 import type { Gate } from '../../../protocol/core/link/sender.ts'
 import { DATAGRAMS_HELD_MAX, DATAGRAMS_HELD_MS } from '../../../protocol/core/session/key-exchange/limits.ts'
-import { DIRECT_WAITS_MS } from '../../../protocol/core/webrtc/negotiation/limits.ts'
+import { OFFER_AWAITED_MS } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { DeclineReason, Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
@@ -225,6 +225,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   /** Datagrams that wait for the first path to open. */
   #early: { readonly data: Uint8Array; readonly untilMs: number }[] = []
   #connectSoon: Alarm | undefined
+  #awaitsOfferUntilMs = 0
   isClosed = false
   /** True if the endpoint's latest departure from a room was not caused by a lost connection. */
   hasLeft = false
@@ -489,14 +490,12 @@ export class PeerLink implements Endpoint, ConnectableLink {
       frame: (path, bytes) => {
         this.#options.counts.receivedBytes += bytes.length
         this.#runner.dispatch({ kind: 'frame', path, bytes })
-        this.#relayWorks()
       },
       pathUp: (path) => {
         if (path === 'relay') this.#runner.dispatch({ kind: 'pathUp', path })
         else if (this.#negotiation !== undefined)
           this.#runner.dispatch({ kind: 'pathUp', path, health: this.#negotiation.health })
         this.#sendEarly()
-        this.#relayWorks()
       },
       pathDown: (path) => this.#runner.dispatch({ kind: 'pathDown', path }),
       dropped: (reason) => this.dropped(reason),
@@ -505,29 +504,20 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   // ---- the direct connection ----------------------------------------------------------------------------------------
 
-  /**
-   * Starts a direct connection, unless one exists. The attempt is deferred until the first messages have gone through the relay, because
-   * creating a connection blocks the page for about ten milliseconds.
-   */
+  /** Starts a direct connection, unless one exists. It is negotiated while the handshake and the first messages go through the relay. */
   connect(): void {
     if (!this.isReachable) this.secure.want()
-    if (this.#options.notDirect !== undefined) return
-    if (this.#negotiation === undefined || this.#negotiation.isIdle)
-      this.#connectBy(nowMs() + (this.isReachable ? 0 : DIRECT_WAITS_MS))
-  }
-
-  #connectBy(atMs: number): void {
-    if (this.#connectSoon !== undefined && this.#connectSoon.atMs <= atMs) return
-    this.#connectSoon?.cancel()
-    this.#connectSoon = setAlarm(atMs, () => {
+    if (this.#options.notDirect !== undefined || this.#negotiation?.isIdle === false) return
+    this.#connectSoon ??= setAlarm(Math.max(nowMs(), this.#awaitsOfferUntilMs), () => {
       this.#connectSoon = undefined
       this.#negotiate((negotiation) => negotiation.dispatch({ kind: 'connect' }))
     })
   }
 
-  /** Starts the deferred direct connection once the relay has delivered the first messages. */
-  #relayWorks(): void {
-    if (this.#connectSoon !== undefined && this.#link.idle) this.#connectBy(nowMs())
+  /** Receives the hello of an endpoint that has just joined a small room. Its offer follows, so we hold back our own. */
+  greeted(room: Relay, hello: Uint8Array): void {
+    this.#awaitsOfferUntilMs = nowMs() + OFFER_AWAITED_MS
+    this.relayed(room, hello)
   }
 
   /** Closes the direct connection, so that messages go through the relay from now on. */

@@ -79,6 +79,7 @@ export class ActiveRoom {
         edges,
         metadata: new Uint8Array(),
         firstJoinWithinMs: Number.POSITIVE_INFINITY,
+        onConnecting: () => owner.links.prepareDirect(),
       },
       this.#listener(),
     )
@@ -208,7 +209,7 @@ export class ActiveRoom {
       arrived: (member, hello) => {
         this.#owner.features?.checkUser(this.connection, member)
         const link = links.arrived(this.connection, member, !this.isHidden)
-        if (hello !== undefined) link.relayed(this.connection, hello)
+        if (hello !== undefined) link.greeted(this.connection, hello)
         this.#view?.arrived(member)
       },
       departed: (member, departure) => {

@@ -46,6 +46,8 @@ export interface RoomConnectionOptions {
   readonly metadata: Uint8Array
   readonly firstJoinWithinMs: number
   readonly dropsLostMembers?: boolean
+  /** Called when a socket starts connecting. The client is then idle until the edge answers. */
+  onConnecting?(): void
 }
 
 /** The frames that these inputs produce are batched into one WebSocket message per event loop turn. */
@@ -203,6 +205,7 @@ export class RoomConnection implements Relay {
   #open({ socket, join, pass }: Extract<RoomClientEffect, { kind: 'openSocket' }>): void {
     const hello = this.#hello?.m1 ?? join.hello
     this.#socket.open(socket, joinSubprotocols({ ...join, hello }, pass))
+    this.#options.onConnecting?.()
   }
 }
 

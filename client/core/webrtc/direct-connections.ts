@@ -1,4 +1,4 @@
-// The direct connections of one client: their ICE servers, and their limits. Loaded soon after the first message.
+// The direct connections of one client: their ICE servers, and their limits. Loaded while the first room is being joined.
 
 import { FEATURE_LINKS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
@@ -46,7 +46,6 @@ export class DirectConnections {
 
   /** `polite` is true on exactly one side, which withdraws its offer if both sides make one at the same time. */
   negotiate(link: ConnectableLink, polite: boolean): Negotiation {
-    if (this.#options.notDirect === undefined) void this.#servers.requestEdgeInfo()
     const negotiation = new Negotiation(
       link,
       { polite, declineReason: () => this.#declineReason(link) },

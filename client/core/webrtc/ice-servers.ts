@@ -131,7 +131,7 @@ export class IceServers {
     return this.#isValid || this.#pending === undefined ? undefined : this.#withTimeout(this.#pending)
   }
 
-  /** Requests the edge's ICE servers. Called early, so that the servers are known by the time a link connects directly. */
+  /** Resolves when the edge has named its ICE servers, or has failed to. */
   async requestEdgeInfo(): Promise<void> {
     const { custom, edges } = this.#source
     if (custom === undefined) await edges.current.fetchInfo().catch(() => {}) // `edge.problem` records the error.

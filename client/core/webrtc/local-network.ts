@@ -17,7 +17,7 @@ import {
 import { attemptKind, type Profile } from '../../../protocol/core/webrtc/paths/profile.ts'
 import { nowMs } from '../base/clock.ts'
 import { fetchFromEdge } from '../edge/edge-fetch.ts'
-import { type EdgeInfo, requestEdgeInfo } from '../edge/edge-info.ts'
+import type { EdgeInfo } from '../edge/edge-info.ts'
 import type { Edges } from '../edge/edges.ts'
 import type { Connector } from './direct-path.ts'
 import type { IceServers } from './ice-servers.ts'
@@ -180,7 +180,7 @@ export class LocalNetwork {
     const [nat, info] = await Promise.all([
       detected.catch(() => 'unknown' as const),
       isOutdated
-        ? requestEdgeInfo(edge).catch(edge.client.failures.reporter('locating this client'))
+        ? edge.refreshInfo().catch(edge.client.failures.reporter('locating this client'))
         : edge.info,
     ])
     return { nat, info }

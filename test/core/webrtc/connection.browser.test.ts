@@ -18,6 +18,20 @@ afterAll(async () => {
   await edge?.stop()
 })
 
+/** Returns a function that reads how many offers the page has made since. */
+async function countOffers({ page }: PageClient): Promise<() => Promise<number>> {
+  const offers = await page.evaluateHandle(() => {
+    const offers = { count: 0 }
+    const { createOffer } = RTCPeerConnection.prototype
+    RTCPeerConnection.prototype.createOffer = function (this: RTCPeerConnection, ...args: unknown[]) {
+      offers.count++
+      return Reflect.apply(createOffer, this, args)
+    }
+    return offers
+  })
+  return () => offers.evaluate(({ count }) => count)
+}
+
 describe('two pages', () => {
   it('see each other’s presence, and see each other leave', async () => {
     const [alice, bob] = await openPair(browser, edge.url)
@@ -64,6 +78,14 @@ describe('two pages', () => {
   it('both use the relay if one of them sets relayOnly, and both report that as the reason', async () => {
     const [alice, bob] = await Promise.all([PageClient.open(browser), PageClient.open(browser)])
     const room = newRoom()
+    await alice.page.evaluate(() => {
+      globalThis.RTCPeerConnection = new Proxy(RTCPeerConnection, {
+        construct: (...args) => {
+          document.title = 'used WebRTC'
+          return Reflect.construct(...args)
+        },
+      })
+    })
     await alice.joins(edge.url, room, { relayOnly: true })
     await bob.joins(edge.url, room)
     await bob.sees(alice)
@@ -72,10 +94,27 @@ describe('two pages', () => {
     expect(await notDirect(alice)).toBe('relay-only')
     expect(await alice.sends('private', { to: bob })).toBe('relay')
     expect(await bob.sends('private too', { to: alice })).toBe('relay')
+    expect(await alice.page.title()).not.toBe('used WebRTC')
+  })
+
+  it('leave the offer to the peer that joins, and request their ICE servers before there is a peer', async () => {
+    const [alice, bob] = await Promise.all([PageClient.open(browser), PageClient.open(browser)])
+    const offers = await Promise.all([alice, bob].map(countOffers))
+    const room = newRoom()
+    const joining = alice.joins(edge.url, room)
+    await Promise.all([alice.page.waitForRequest(/v1\/bootstrap/, { timeout: 4_000 }), joining])
+    await bob.joins(edge.url, room)
+    await alice.sends('welcome')
+    await areLinked(alice, bob, 'direct')
+    expect(await Promise.all(offers.map((count) => count()))).toEqual([0, 1])
   })
 
   it('open only one direct connection when both make an offer at once', async () => {
-    const [alice, bob] = await openPair(browser, edge.url)
+    const [alice, bob] = await Promise.all([PageClient.open(browser), PageClient.open(browser)])
+    const room = newRoom()
+    // In a room with a password, neither peer waits for the other's offer.
+    for (const peer of [alice, bob]) await peer.joins(edge.url, room, {}, {}, { password: 'secret' })
+    await Promise.all([alice.sees(bob), bob.sees(alice)])
     await Promise.all([alice.sends('glare', { to: bob }), bob.sends('glare', { to: alice })])
     await areLinked(alice, bob, 'direct')
     expect(await alice.sends('after', { to: bob })).toBe('direct')

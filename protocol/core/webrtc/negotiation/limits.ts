@@ -10,10 +10,10 @@ export const CHANNEL_HIGH_BYTES = MIB
 export const CHANNEL_LOW_BYTES = 256 * KIB
 
 /**
- * A direct connection is attempted once the relay has delivered the first messages, or after this time at the latest. Starting
- * earlier would compete with those messages for the network and the CPU.
+ * How long a member of a small room waits for a joining peer's offer before it makes its own. When two offers cross, one of them is
+ * discarded, and half of the time that is the earlier one.
  */
-export const DIRECT_WAITS_MS = 2_000
+export const OFFER_AWAITED_MS = 2_000
 
 /** In rooms up to this size, all members connect to each other. In larger ones, peers connect when they first exchange messages. */
 export const SMALL_ROOM_PEERS_MAX = 10

@@ -52,7 +52,7 @@ const RECOVERY_RETRY_MAX_MS = 8_000
 /** The backoff between attempts for peers that have not had a direct connection recently. */
 export const ATTEMPT_RETRY_MS = 15_000
 export const ATTEMPT_RETRY_MAX_MS = 300_000
-/** Candidates gathered within this time are batched into one frame. */
+/** The first candidate of a round is sent at once, so that ICE can start. Later ones that are gathered within this time share a frame. */
 const CANDIDATE_GATHER_MS = 20
 
 export type FailureReason =
@@ -413,7 +413,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
   #candidate(c: Connection, candidate: string, nowMs: number): void {
     c.candidates.push(candidate)
-    c.candidatesDueAtMs = Math.min(c.candidatesDueAtMs ?? NEVER, nowMs + CANDIDATE_GATHER_MS)
+    const waitMs = c.candidates.length === 1 ? 0 : CANDIDATE_GATHER_MS
+    c.candidatesDueAtMs = Math.min(c.candidatesDueAtMs ?? NEVER, nowMs + waitMs)
   }
 
   /**

@@ -5,6 +5,7 @@ import { describe, expect, it } from 'vitest'
 import {
   ATTEMPT_RETRY_MS,
   ATTEMPT_TIMEOUT_MS,
+  NegotiationMachine,
   RESTART_TIMEOUT_MS,
   SIGNAL_RESEND_MS,
 } from '../../../../protocol/core/webrtc/negotiation/machine.ts'
@@ -64,6 +65,27 @@ describe('connecting', () => {
     pair.connects(pair.other)
     pair.after(2 * SIGNAL_RESEND_MS + 1_000)
     expect(pair.bothOpen).toBe(true)
+  })
+
+  it('sends the first candidate at once, and batches later ones', () => {
+    const machine = new NegotiationMachine({
+      polite: false,
+      random: () => 0.5,
+      declineReason: () => undefined,
+    })
+    const [{ connection }] = machine.receive({ kind: 'connect' }, 0) as [
+      { kind: 'create'; connection: number },
+    ]
+    machine.receive({ kind: 'described', connection, as: 'offer', round: 1, sdp: 'offer' }, 0)
+    machine.receive({ kind: 'candidate', connection, candidate: 'first' }, 1)
+    expect(machine.wakeAtMs).toBe(1)
+    expect(machine.receive({ kind: 'wake' }, 1)).toMatchObject([{ frame: { candidates: ['first'] } }])
+    for (const candidate of ['second', 'third'])
+      machine.receive({ kind: 'candidate', connection, candidate }, 2)
+    expect(machine.wakeAtMs).toBe(22)
+    expect(machine.receive({ kind: 'wake' }, 22)).toMatchObject([
+      { frame: { candidates: ['second', 'third'] } },
+    ])
   })
 
   it('produces a valid connection id even from extreme random numbers', () => {
