@@ -24,12 +24,23 @@ const CRYPTOGRAPHY = /\/crypto\/(noble|hybrid-kem|suite-selector)\.ts$/
 const TOKEN_RULES = /\/access\/access\.ts$/
 /** Small modules that some pages need early. They get a separate chunk, so that those pages do not have to load a large one. */
 const SMALL = /\/tokens\.ts$/
+/** What a page needs to connect directly, and to find out why a socket has failed. It loads while the first room is being joined. */
+const DIRECT = /\/(direct-connections|later-keys|diagnosis)\.ts$/
 /**
- * Code that most pages need soon after their first message, such as direct connections. It is bundled into one chunk, because many small
- * chunks would need more requests, and the entry file would have to list them all.
+ * Code that only some applications use, in chunks of its own. This does not apply to the bundle that an edge serves, whose pages could not
+ * download these chunks during an outage of that edge.
+ */
+const OPTIONAL = {
+  streams:
+    /\/core\/(streams\/|channels\/(files\/|transfers|stream-router|waiting-streams)|host\/open-stream)/,
+  extras: /\/(password-filter|room-password|debug-log|node-web-socket|node-stun)\.ts$/,
+}
+/**
+ * The rest of the core, which a page can come to need without any call from the application: failover, large rooms and the host of features.
+ * It loads five seconds after the first join, because the site may later be down, or may have replaced its files with a new release.
  */
 const LATER =
-  /\/(client|protocol)\/core\/(?!.*(identity\/|storage\/|access\/|blake3|pure-ed25519|tunnel-socket|tunnel\/events))/
+  /\/(client|protocol)\/core\/(?!.*(identity\/|storage\/|access\/|blake3|noble-classical|pure-ed25519|tunnel-socket|tunnel\/events))/
 
 /**
  * The package keeps its names, layout and doc comments, but its constants are folded into the code that uses them. An application's bundler
@@ -40,6 +51,8 @@ const FOLD_CONSTANTS = {
   mangle: false,
   codegen: { removeWhitespace: false },
 }
+
+const isOptional = (id: string) => Object.values(OPTIONAL).some((pattern) => pattern.test(id))
 
 export interface ClientBundleOptions {
   /** The source path of each entry point, keyed by its output name. */
@@ -103,7 +116,9 @@ export async function bundleClient({
         ...(isPage ? [] : [{ name: 'access', test: TOKEN_RULES }]),
         { name: 'small', test: SMALL },
         { name: 'cryptography', test: CRYPTOGRAPHY },
-        { name: 'later', test: LATER },
+        { name: 'direct', test: DIRECT },
+        { name: 'later', test: (id) => LATER.test(id) && (isPage || !isOptional(id)) },
+        ...Object.entries(OPTIONAL).map(([name, test]) => ({ name, test })),
       ],
     },
   })

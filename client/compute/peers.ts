@@ -19,6 +19,7 @@ import {
   type FeatureHost,
   nowMs,
   oncePer,
+  openStream,
   type RoomAccess,
   type WaypostStream,
 } from '../core/index.ts'
@@ -283,7 +284,7 @@ export class Peers {
   }
 
   #openStream(peer: Peer, name: StreamName): WritableStreamDefaultWriter<Uint8Array> {
-    const stream = this.#host.openStream(peer.endpoint, { share: SHARES[name] })
+    const stream = openStream(this.#host, peer.endpoint, SHARES[name])
     const writer = stream.writable.getWriter()
     peer.streams.add(stream)
     peer.writers.set(name, writer)

@@ -26,6 +26,7 @@ import type {
   Waypost,
 } from './api.ts'
 import { nowMs } from './base/clock.ts'
+import { loadPersistently } from './base/lazy-code.ts'
 import { Listeners } from './base/listeners.ts'
 import { oncePerMicrotask } from './base/machine-runner.ts'
 import { checkOptions } from './base/options.ts'
@@ -250,13 +251,12 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   }
 
   receiveService(from: PeerLink, lane: 'streams' | 'service', bytes: Uint8Array, consumed: () => void): void {
-    if (lane === 'streams') {
-      consumed() // Streams have their own flow control.
-      void this.#openStreams().then(
-        (streams) => streams.receive(from, bytes),
-        () => this.dropped('unexpected'),
-      )
-    } else if (bytes[0] === SERVICE_FEATURE)
+    if (lane === 'streams')
+      void this.#openStreams().then((streams) => {
+        consumed() // From here on, the streams' own flow control applies.
+        streams.receive(from, bytes)
+      }, consumed)
+    else if (bytes[0] === SERVICE_FEATURE)
       void this.loadFeatures().then((features) => {
         features?.receive(from, bytes)
         consumed()
@@ -346,10 +346,15 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     return (await this.#openStreams()).openForChannel(endpoint)
   }
 
-  /** All calls wait for the same promise, so that messages stay in order while the code loads. */
+  /** All calls wait for the same promise, so that messages stay in order while the code loads. Rejects only if the client has closed. */
   readonly #openStreams = lazy(async () => {
-    const { Streams } = await import('./channels/stream-router.ts')
-    this.streams ??= new Streams(this)
+    // Dropping a message because the download has failed would corrupt every stream on its link.
+    const code = await loadPersistently(
+      () => import('./channels/stream-router.ts'),
+      () => this.#isClosed,
+    )
+    if (code === undefined) throw new WaypostError('closed', 'this Waypost is closed')
+    this.streams ??= new code.Streams(this)
     return this.streams
   })
 

@@ -7,6 +7,7 @@
 // A feature's access to the client, and to a room of the application.
 export type { FeatureHost, HiddenRoom, LinkControl, RoomLink } from './host/feature-host.ts'
 export { hostOf, perPeer } from './host/feature-registry.ts'
+export { openStream } from './host/open-stream.ts'
 export { accessOf, type RoomAccess } from './host/room-access.ts'
 
 // Types that the host takes and returns.

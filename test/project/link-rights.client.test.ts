@@ -3,6 +3,7 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { openStream } from '../../client/core/host/open-stream.ts'
 import { openDht } from '../../client/dht/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { openPrivateRoutes } from '../../client/private/index.ts'
@@ -45,8 +46,7 @@ it.each([
       for (const sender of [senders[right === 'dht' ? 'mail' : 'dht'], senders[right]]) {
         const host = hostOf(sender, feature)
         await host.send(hostOf(victim, feature).self.id, Uint8Array.of(255), { mayHandshake: true })
-        host
-          .openStream(hostOf(victim, feature).self.id)
+        openStream(host, hostOf(victim, feature).self.id)
           .writable.getWriter()
           .write(Uint8Array.of(255))
           .catch(() => {})

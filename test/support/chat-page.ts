@@ -10,16 +10,19 @@ import { bundleClient } from '../../scripts/client-bundle.ts'
 import { dist } from '../../scripts/paths.ts'
 import type { TestBrowser } from './browser.ts'
 
-/** The page reads the edge's address from its URL fragment. The second page sends a message to the first. */
+/** The page reads the edge's address from its URL fragment. It tries twice to connect. The second page sends a message to the first. */
 const SOURCE = `import { connect } from 'waypost'
-const waypost = await connect(location.hash.slice(1))
+const open = () => connect(location.hash.slice(1))
+const waypost = await open().catch(open)
 const room = await waypost.join('lobby', { presence: { name: 'Ada' } })
 const chat = room.channel('chat')
-const done = () => { globalThis.messageAtMs = performance.now() }
+const done = () => { globalThis.hasChatted = true }
 chat.on('message', done)
-globalThis.joined = true
+globalThis.room = room
 if (room.peers.length > 0) chat.send('Hello').then(done)
 `
+
+const POLLING = { polling: 50 }
 
 export interface LoadedScripts {
   readonly files: readonly string[]
@@ -28,9 +31,12 @@ export interface LoadedScripts {
 
 export class ChatPage {
   readonly #server: Server
+  readonly #files: ReadonlyMap<string, Uint8Array>
+  readonly #loaded = new WeakMap<Page, Set<string>>()
   readonly url: string
 
-  private constructor(server: Server, url: string) {
+  private constructor(server: Server, url: string, files: ReadonlyMap<string, Uint8Array>) {
+    this.#files = files
     this.#server = server
     this.url = url
   }
@@ -49,41 +55,40 @@ export class ChatPage {
       })
       await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
       const { port } = server.address() as { readonly port: number }
-      return new ChatPage(server, `http://127.0.0.1:${port}/`)
+      return new ChatPage(server, `http://127.0.0.1:${port}/`, files)
     } finally {
       rmSync(folder, { recursive: true, force: true })
     }
   }
 
-  /** Opens two pages, and returns the scripts that each of them loads before the first message arrives. */
-  async firstMessage(browser: TestBrowser, edge: string): Promise<readonly LoadedScripts[]> {
-    // A page loads its features five seconds after it has joined. Both tabs are created first, so that the first page waits only briefly.
-    const pages = [await browser.emptyPage(), await browser.emptyPage()]
+  /** Opens two pages, and resolves when the first has received a message from the second. `prepare` runs before each page loads. */
+  async openPair(browser: TestBrowser, edge: string, prepare?: (page: Page) => Promise<unknown>) {
+    const pages = [await browser.emptyPage(), await browser.emptyPage()] as const
     for (const page of pages) {
-      await page.goto(`${this.url}#${edge}`)
-      await page.waitForFunction('globalThis.joined')
+      const loaded = new Set<string>()
+      this.#loaded.set(page, loaded)
+      page.on('requestfinished', (request) => loaded.add(request.url().replace(this.url, '')))
+      await prepare?.(page)
+      await page.goto(`${this.url}#${edge}`, { waitUntil: 'commit' })
+      await page.waitForFunction('globalThis.room', undefined, POLLING)
     }
-    return Promise.all(pages.map(loadedScripts))
+    for (const page of pages) await page.waitForFunction('globalThis.hasChatted', undefined, POLLING)
+    return pages
+  }
+
+  /** Returns the scripts that the page has finished loading. Their names are listed without the hash that Vite appends. */
+  scriptsOf(page: Page): LoadedScripts {
+    const paths = [...(this.#loaded.get(page) ?? [])].filter((path) => path.endsWith('.js'))
+    return {
+      files: paths.map((path) => path.replace(/^assets\/|-.{8}\.js$/g, '')).sort(),
+      gzippedBytes: paths.reduce((sum, path) => sum + (this.#files.get(path)?.length ?? 0), 0),
+    }
   }
 
   async close(): Promise<void> {
     this.#server.closeAllConnections()
     await new Promise((resolve) => this.#server.close(resolve))
   }
-}
-
-async function loadedScripts(page: Page): Promise<LoadedScripts> {
-  await page.waitForFunction('globalThis.messageAtMs')
-  return page.evaluate(() => {
-    const { messageAtMs } = globalThis as unknown as { messageAtMs: number }
-    const scripts = (performance.getEntriesByType('resource') as PerformanceResourceTiming[]).filter(
-      ({ name, startTime }) => new URL(name).pathname.endsWith('.js') && startTime < messageAtMs,
-    )
-    return {
-      files: scripts.map(({ name }) => new URL(name).pathname),
-      gzippedBytes: scripts.reduce((sum, { encodedBodySize }) => sum + encodedBodySize, 0),
-    }
-  })
 }
 
 /** Returns the gzipped files of the page by their paths. */

@@ -144,6 +144,8 @@ const WAITING_OVERHEAD_BYTES = 512
 /** All calls wait for the same promise, so that messages stay in order while the code loads. */
 const loadCompression = lazy(() => import('./compression.ts').catch(loadFailed))
 
+const loadTransfers = () => import('./transfers.ts').catch(loadFailed)
+
 export function isReservedChannel(name: string): boolean {
   return name.startsWith(RESERVED)
 }
@@ -257,8 +259,7 @@ export class Channels<From extends Contact> {
     const calls: ChannelCalls<From> = {
       send: (message, options) => this.#send(name, message, options),
       request: (message, options) => this.#request(name, message, options),
-      open: async (options) =>
-        (await import('./transfers.ts').catch(loadFailed)).openStream(this.#owner, name, options),
+      open: async (options) => (await loadTransfers()).openStream(this.#owner, name, options),
       sendFile: async (file: Blob, options?: object) =>
         (await import('./files/send.ts').catch(loadFailed)).sendFile(
           this.#owner,
@@ -391,6 +392,8 @@ class NamedChannel<From> {
       ...calls,
       on: (event, listener) => {
         const remove = this.listeners.add(event, listener)
+        // The site may be unreachable by the time a transfer begins. If this download fails, the transfer repeats it.
+        if (event === 'stream' || event === 'file') loadTransfers().catch(() => {})
         // Deliver in a microtask, because the caller of `on()` may not be ready until the call has returned.
         queueMicrotask(() => {
           this.streams?.deliver()

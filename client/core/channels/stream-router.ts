@@ -13,9 +13,9 @@ import type { Links } from '../link/links.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import { LinkStreams } from '../streams/link-streams.ts'
 import type { PeerStream, Remote } from '../streams/stream.ts'
+import { admitContent, type ContentRoom } from './admit-content.ts'
 import type { Channels } from './channels.ts'
 import { Downloads } from './files/receive.ts'
-import type { Arrival } from './messages.ts'
 import { type IncomingStream, notConnectedError, receiveStream } from './transfers.ts'
 import { passToChannel } from './waiting-streams.ts'
 
@@ -27,27 +27,6 @@ const CHANNEL_STREAM = 'waypost/channel'
 
 export type StreamHandler = (stream: WaypostStream, from: Endpoint) => void
 
-interface StreamsRoom {
-  readonly channels: Channels<Peer<Fields>>
-  readonly everyone: readonly Endpoint[]
-  admit(arrival: Arrival): void
-}
-
-/** Calls `receive` for a stream or a call once its sender is a member with the right to send. */
-export function admitContent(
-  room: StreamsRoom,
-  from: Endpoint,
-  receive: (peer: Peer<Fields>) => void,
-  refuse: Arrival['refuse'],
-): void {
-  const proceed: Arrival['proceed'] = ({ endpoint, peer }) => {
-    if (lacks(endpoint, DENIED.send)) refuse('not-allowed')
-    else if (room.everyone.includes(endpoint)) receive(peer as Peer<Fields>)
-    else refuse('not-in-room')
-  }
-  room.admit({ from, bytes: 0, followsJoin: true, proceed, refuse })
-}
-
 export interface StreamsOwner {
   readonly parts: ClientParts
   /** The receivers of streams by label. Streams with other labels are refused. */
@@ -55,7 +34,7 @@ export interface StreamsOwner {
   readonly links: Links
   readonly features: ClientFeatures | undefined
   readonly channels: Channels<Contact>
-  readonly views: ReadonlyMap<string, StreamsRoom>
+  readonly views: ReadonlyMap<string, ContentRoom & { readonly channels: Channels<Peer<Fields>> }>
   dropped(reason: DropReason): void
 }
 

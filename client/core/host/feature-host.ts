@@ -4,7 +4,6 @@
 // give access to the client's inner workings.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
 import type { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
@@ -22,6 +21,8 @@ import type { EdgeAccess, EdgeDirectory } from './edge-directory.ts'
 import type { RoomAccess } from './room-access.ts'
 
 export interface FeatureHost {
+  /** The feature's name, as passed to `hostOf`. */
+  readonly name: string
   /** The client as the application sees it. A feature passes it to the features that it is built on. */
   readonly waypost: Waypost
   /** This client's identity, with a key for signing what the feature publishes. The key refuses to sign passes and handshakes. */
@@ -62,8 +63,7 @@ export interface FeatureHost {
    * link to get a service that the edge would deny them.
    */
   requireRight(right: keyof typeof DENIED): void
-  /** Opens a stream to the same feature on a peer. Throws if the peer is unreachable. */
-  openStream(to: Endpoint | PeerId, options?: { readonly share?: Share }): WaypostStream
+  /** Calls the handler for each stream that the same feature on a peer opens with `openStream(host, to)`. */
   onStream(handler: (stream: WaypostStream, from: Endpoint) => void): void
   /** Returns true if the application has blocked the peer. */
   isBlocked(peer: PeerId): boolean

@@ -11,7 +11,6 @@ import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Via, Waypost } from '../api.ts'
 import type { Endpoint, FeatureStatus, PeerId } from '../base/types.ts'
 import { reject } from '../channels/messages.ts'
-import { Streams } from '../channels/stream-router.ts'
 import { clientOf, isForClientChannel, type WaypostClient } from '../client.ts'
 import { EdgeClock } from '../edge/edge-clock.ts'
 import type { ClientFeatures, Extensions, RouterPort } from '../extensions.ts'
@@ -142,10 +141,8 @@ class FeatureRegistry implements ClientFeatures {
     const client = this.#client
     const { parts, links } = client
     parts.storage ??= memoryStorage()
-    const label = `waypost/${name}`
-    const linkTo = (to: Endpoint | PeerId) =>
-      typeof to === 'string' ? links.find(to, name) : links.all.get(to.connectionId)
     return {
+      name,
       waypost: client.api,
       ...featureKeys(client, parts.identity, name),
       isPersistent: parts.isPersistent,
@@ -159,21 +156,15 @@ class FeatureRegistry implements ClientFeatures {
         for (const link of this.#connected) handler(link, true)
       },
       send: async (to, bytes, { reliable = true, mayHandshake = false, ...options } = {}) => {
-        const link = linkTo(to)
+        const link = linkTo(client, to, name)
         if (!link?.isReachable && !(mayHandshake && link?.via)) throw unreachable(to)
         const message = encodeFeatureMessage({ feature: name, bytes })
         if (reliable) await link.send('service', message, { share: 'live', ...options })
         else link.sendDatagram(message)
       },
       onMessage: (handler) => void feature.messageHandlers.push(handler),
-      openStream: (to, { share = 'bulk' } = {}) => {
-        const link = linkTo(to)
-        if (link === undefined) throw unreachable(to)
-        client.streams ??= new Streams(client)
-        return Object.assign(client.streams.open(label, link), { share })
-      },
       onStream: (handler) =>
-        void client.streamHandlers.set(label, (stream, from) =>
+        void client.streamHandlers.set(streamLabel(name), (stream, from) =>
           this.#allows(feature, from) ? handler(stream, from) : stream.reset(),
         ),
       requireRight: (right) => {
@@ -366,7 +357,17 @@ function restrictedIdentity({ sessionSecret, featureKey, key, ...rest }: Identit
   return { ...rest, key: { publicKey: key.publicKey, sign } }
 }
 
-function unreachable(to: Endpoint | PeerId): WaypostError {
+export const streamLabel = (feature: string) => `waypost/${feature}`
+
+export function linkTo(
+  { links }: WaypostClient,
+  to: Endpoint | PeerId,
+  feature: string,
+): PeerLink | undefined {
+  return typeof to === 'string' ? links.find(to, feature) : links.all.get(to.connectionId)
+}
+
+export function unreachable(to: Endpoint | PeerId): WaypostError {
   return new WaypostError(
     'peer-unreachable',
     `the peer ${typeof to === 'string' ? to : to.id} is not connected`,

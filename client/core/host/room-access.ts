@@ -3,7 +3,7 @@
 import type { Fields, Peer, Room, RoomEvents, Waypost } from '../api.ts'
 import type { Listeners } from '../base/listeners.ts'
 import type { Endpoint } from '../base/types.ts'
-import { admitContent } from '../channels/stream-router.ts'
+import { admitContent } from '../channels/admit-content.ts'
 import { clientOf, type WaypostClient } from '../client.ts'
 
 export interface RoomAccess {

@@ -1,18 +1,19 @@
-// Measures how much data a page loads before its first message arrives, when the application bundles the package with Vite.
+// Tests which scripts a page loads and when, if the application bundles the package with Vite. docs/decisions/0068-client-startup.md
+// explains what the sizes consist of.
 
+import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { bundlePageClient } from '../../../scripts/client-bundle.ts'
 import { TestBrowser } from '../../support/browser.ts'
 import { ChatPage } from '../../support/chat-page.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 
-const FILES_MAX = 4
-/**
- * The size budget is 48 kB, but the client currently measures about 54 kB. That includes the code that orders and repairs room messages,
- * because loading it on demand would delay every first message by a round trip. It also includes about 1 kB for the shared codec and the
- * complete error hints. Until the client is smaller, this limit only prevents further growth.
- */
-const GZIPPED_BYTES_MAX = 54_200
+/** The goals are 48 kB for the first script, and 75 kB in all. Until the client meets them, these limits prevent further growth. */
+const FIRST_BYTES_MAX = 54_600
+const FALLBACK_BYTES_MAX = 19_500
+const TOTAL_BYTES_MAX = 108_600
+
+const LAZY_SCRIPTS = /\/assets\/(?!index-|core-)/
 
 let browser: TestBrowser
 let edge: LocalEdge
@@ -26,16 +27,76 @@ afterAll(async () => {
   await Promise.all([browser?.close(), edge?.stop(), chat?.close()])
 })
 
-it('a page loads at most 54.2 kB in 4 files before its first message arrives', async () => {
-  for (const { files, gzippedBytes } of await chat.firstMessage(browser, edge.url)) {
-    expect(files.length, files.join(', ')).toBeLessThanOrEqual(FILES_MAX)
-    expect(gzippedBytes).toBeLessThanOrEqual(GZIPPED_BYTES_MAX)
+const filesOf = (page: Page) => chat.scriptsOf(page).files
+
+it('the first message needs only the scripts that the page names', async () => {
+  // The other scripts never arrive.
+  const pages = await chat.openPair(browser, edge.url, (page) => page.route(LAZY_SCRIPTS, () => {}))
+  for (const { files, gzippedBytes } of pages.map((page) => chat.scriptsOf(page))) {
+    expect(files).toEqual(['core', 'index'])
+    expect(gzippedBytes).toBeLessThanOrEqual(FIRST_BYTES_MAX)
   }
+})
+
+it('without post-quantum WebCrypto, it also needs the fallback, and `connect()` can be repeated if that download fails', async () => {
+  const [page] = await chat.openPair(browser, edge.url, async (page) => {
+    await page.addInitScript(() => {
+      const { importKey } = SubtleCrypto.prototype
+      SubtleCrypto.prototype.importKey = function (this: SubtleCrypto, ...args: [string]) {
+        if (args[0].startsWith('raw-')) return Promise.reject(new TypeError('unknown format'))
+        return Reflect.apply(importKey, this, args)
+      }
+    })
+    await page.route(/\/assets\/direct-/, () => {})
+    await page.route(/\/assets\/cryptography-/, (route) => route.abort(), { times: 1 })
+  })
+  const { files, gzippedBytes } = chat.scriptsOf(page)
+  expect(files).toContain('cryptography')
+  expect(gzippedBytes, files.join(', ')).toBeLessThanOrEqual(FIRST_BYTES_MAX + FALLBACK_BYTES_MAX)
+})
+
+it('a page that only chats never loads the code for streams', async () => {
+  const [page] = await chat.openPair(browser, edge.url, (page) => page.clock.install())
+  // Peer exchange is the last thing that a page loads by itself.
+  await expect
+    .poll(() => page.clock.runFor(1_000).then(() => filesOf(page)))
+    .toEqual(expect.arrayContaining(['peer-exchange', 'precedence']))
+  const { files, gzippedBytes } = chat.scriptsOf(page)
+  expect(files).not.toContain('streams')
+  expect(gzippedBytes, files.join(', ')).toBeLessThanOrEqual(TOTAL_BYTES_MAX)
+})
+
+const SEND_FILE = `room.channel('files').sendFile(new Blob(['hello']), { to: room.peers[0] }).then(() => true)`
+const ACCEPT_FILES = `void room.channel('files').on('file', (file) => file.accept())`
+
+it('pages that listen for files can exchange them after the site has gone down', async () => {
+  const pages = await chat.openPair(browser, edge.url)
+  for (const page of pages) {
+    await page.evaluate(ACCEPT_FILES)
+    await expect.poll(() => filesOf(page)).toEqual(expect.arrayContaining(['direct', 'later', 'streams']))
+    await page.route(LAZY_SCRIPTS, (route) => route.abort())
+  }
+  expect(await pages[0].evaluate(SEND_FILE)).toBe(true)
+})
+
+it('a file arrives although the receiver at first fails to load the code for it', {
+  tags: 'slow',
+}, async () => {
+  const [sender, receiver] = await chat.openPair(browser, edge.url)
+  await receiver.route(/\/assets\/streams-/, (route) => route.abort())
+  const failure = receiver.waitForEvent('requestfailed')
+  const sending = sender.evaluate(SEND_FILE)
+  await failure
+  await receiver.unrouteAll()
+  await receiver.evaluate(ACCEPT_FILES)
+  expect(await sending).toBe(true)
 })
 
 it('a page loads the JavaScript implementation of cryptography only on demand', async () => {
   const files = await bundlePageClient()
-  const early = files.filter(({ name }) => ['waypost', 'later', 'identity-manager', 'mail'].includes(name))
-  expect(early).toHaveLength(4)
+  const early = files.filter(({ name }) =>
+    ['waypost', 'direct', 'later', 'identity-manager', 'mail'].includes(name),
+  )
+  expect(early).toHaveLength(5)
   expect(early.flatMap(({ imports }) => imports).join()).not.toContain('cryptography')
 })

@@ -1,0 +1,22 @@
+// Opens the streams of features. This is not a method of the host, so that only features that open streams bring that code with them.
+
+import type { Share } from '../../../protocol/core/base/traffic.ts'
+import type { Endpoint, PeerId, WaypostStream } from '../base/types.ts'
+import { Streams } from '../channels/stream-router.ts'
+import { clientOf } from '../client.ts'
+import type { FeatureHost } from './feature-host.ts'
+import { linkTo, streamLabel, unreachable } from './feature-registry.ts'
+
+/**
+ * Opens a stream to the same feature on a peer, which receives it in `host.onStream`. Throws if the peer is unreachable.
+ *
+ * @example
+ * await file.stream().pipeTo(openStream(host, peer).writable)
+ */
+export function openStream(host: FeatureHost, to: Endpoint | PeerId, share: Share = 'bulk'): WaypostStream {
+  const client = clientOf(host.waypost)
+  const link = linkTo(client, to, host.name)
+  if (link === undefined) throw unreachable(to)
+  client.streams ??= new Streams(client)
+  return Object.assign(client.streams.open(streamLabel(host.name), link), { share })
+}
