@@ -69,10 +69,14 @@ export class Calls {
     else this.#early.push({ from, bytes, atMs: performance.now() })
   }
 
-  /** An answer reveals our addresses, so only a member with the right `send` can start a call. */
-  #mayCall({ connectionId }: Endpoint): boolean {
-    const maySend = (member: Endpoint) => !lacks(member, DENIED.send)
-    return this.#calls.has(connectionId) || this.#memberships(connectionId).some(maySend)
+  /**
+   * An answer reveals our addresses, so only a member with the right `send` can start a call. The peer id must match too, because a link
+   * proves only that id. A stranger can claim a member's connection id before the member arrives, and leave signals for its call.
+   */
+  #mayCall({ id, connectionId }: Endpoint): boolean {
+    return this.#memberships(connectionId).some(
+      (member) => member.id === id && (this.#calls.has(connectionId) || !lacks(member, DENIED.send)),
+    )
   }
 
   /** Returns the endpoint as each of the application's rooms that it is in describes it. */

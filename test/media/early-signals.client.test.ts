@@ -1,7 +1,8 @@
-// Linked peers outside the application's rooms can make us hold their signals, but must not be able to freeze the page with them.
+// Linked peers outside the application's rooms can make us hold their signals, but must not be able to freeze the page or enter a call with them.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { Endpoint, FeatureHost } from '../../client/core/index.ts'
+import { Call } from '../../client/media/call.ts'
 import { Calls } from '../../client/media/calls.ts'
 
 it('does not compare all held signals with each other when a signal arrives or the members change', () => {
@@ -19,4 +20,28 @@ it('does not compare all held signals with each other when a signal arrives or t
   expect(host.dropped).not.toHaveBeenCalled()
   // Each check of a signal's age reads the clock.
   expect(now.mock.calls.length).toBeLessThan(5 * signals)
+})
+
+it("does not treat a stranger's signals as those of a member whose connection id it has claimed", () => {
+  const [bob, eve] = ['bob', 'eve'].map((id) => ({ id, connectionId: 'shared' })) as [Endpoint, Endpoint]
+  const members: Endpoint[] = []
+  const calls = new Calls({
+    showStatus: vi.fn(),
+    onPeer: vi.fn(),
+    reportFailure: () => vi.fn(),
+    self: { connectionId: 'ada' },
+    links: { rtcConfiguration: () => new Promise(() => {}) },
+    rooms: { all: [{ members }] },
+  } as unknown as FeatureHost)
+  const receive = vi.spyOn(Call.prototype, 'receive')
+  onTestFinished(() => {
+    receive.mockRestore()
+    calls.close()
+  })
+  calls.receive(eve, Uint8Array.of(1))
+  members.push(bob)
+  calls.membersChanged()
+  calls.receive(bob, Uint8Array.of(2))
+  calls.receive(eve, Uint8Array.of(3))
+  expect(receive.mock.calls).toEqual([[Uint8Array.of(2)]])
 })
