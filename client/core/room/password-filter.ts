@@ -286,8 +286,9 @@ class PasswordFilter implements RoomListener {
 
   #show({ member, held }: PasswordCheck): void {
     // Links are looked up by connection id. A malicious edge may have assigned the same id to one of its own peers in another room.
+    // If only a relay peer has claimed the id for someone else, `Links.arrived` replaces that link.
     const link = this.#owner.links.all.get(member.connectionId)
-    if (link !== undefined && link.id !== member.id) return this.dropped('wrong-peer')
+    if (link !== undefined && !link.isUnverified && link.id !== member.id) return this.dropped('wrong-peer')
     this.proven.add(member)
     this.#listener.arrived(member)
     for (const frame of held.splice(0)) this.#listener.received(...frame)

@@ -243,13 +243,20 @@ it('a message that arrives just before its sender appears in a room is delivered
   await expect.poll(() => inbox).toEqual(['early', 'later'])
 })
 
-it('a relay peer cannot hide a room member by claiming that the member’s session belongs to someone else', async () => {
-  const { clients, name } = await openRoom(edge.url, [{}])
-  const bob = clients[0]!
-  const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
-  const { connectionId } = clientOf(bob).parts.identity
-  expect(
-    hostOf(ada, 'test').links.openCircuit({ id: clientOf(eve).parts.identity.id, connectionId }, () => {}),
-  ).toBeDefined()
-  expect((await ada.join(name)).peers.map(({ id }) => id)).toEqual([bob.id])
-})
+it.each([{}, { password }])(
+  'a relay peer cannot hide a room member by claiming that the member’s session belongs to someone else (%j)',
+  async (options) => {
+    const name = newRoom()
+    const [ada, bob, eve] = [
+      await openClient(edge.url),
+      await openClient(edge.url),
+      await openClient(edge.url),
+    ]
+    await bob.join(name, options)
+    const { connectionId } = clientOf(bob).parts.identity
+    expect(
+      hostOf(ada, 'test').links.openCircuit({ id: clientOf(eve).parts.identity.id, connectionId }, () => {}),
+    ).toBeDefined()
+    expect((await ada.join(name, options)).peers.map(({ id }) => id)).toEqual([bob.id])
+  },
+)
