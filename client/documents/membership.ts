@@ -118,7 +118,7 @@ export class Membership {
    */
   get mustRotate(): boolean {
     const { roster, slot, former } = this
-    if (slot?.role !== 'admin' || !roster.needsNewKeys) return false
+    if (slot?.role !== 'admin') return false
     const isFormer = ({ number, id }: RosterSlot) =>
       number === slot.replaces?.slot || former.some((keys) => equalBytes(keys.id, id))
     return roster.slots.some((each) => each.until > (roster.epochs.at(-1)?.since ?? 0) && isFormer(each))

@@ -96,6 +96,24 @@ it.each(['refuses', 'ignores'])(
   },
 )
 
+it('an admin whose old and new keys are both members sends no edit while the edge keeps the old one from leaving', async () => {
+  const { document, ada, bob } = await create('admin')
+  const invited = await document.admit('invited', 'admin')
+  invited.kill(...invited.tabs)
+  const { server } = document.edge
+  const receive = server.receive.bind(server)
+  server.receive = (client, frame) => (frame.kind === 'append' ? undefined : receive(client, frame))
+  const next = await replace(document, bob, invited.access.self)
+  bodyOf(next).insert(0, 'a')
+  await document.pass(5_000)
+  expect(bodyOf(bob).toString()).toBe('')
+
+  server.receive = receive
+  document.edge.cut()
+  await document.settle([next, ada])
+  expect([bodyOf(ada).toString(), bodyOf(bob).toString()]).toEqual(['a', ''])
+})
+
 it('a reader who replaces its key learns no write key, and can remove nobody', async () => {
   const { document, roster, ada, bob } = await create('read')
   ada.kill(...ada.tabs)
