@@ -32,8 +32,8 @@ const LOOPBACK = { roundTripMs: 0 }
 /** Lighthouse's "Slow 4G". */
 const SLOW_4G = { roundTripMs: 150, downBytesPerSecond: 1_600_000 / 8, upBytesPerSecond: 750_000 / 8 }
 const PHONE_CPU_SLOWDOWN = 6
-/** A single visit on loopback is too noisy, so each run is the median of this many. */
-const VISITS_PER_RUN = 3
+/** A single visit without network delay is too noisy, so such a run is the median of this many. */
+const LOOPBACK_VISITS_PER_RUN = 3
 const VISIT_MS_MAX = 60_000
 const SCRIPT_COUNTED_MS = 10_000
 
@@ -109,9 +109,10 @@ function connecting(name: string, where: string, roundTripMs: number, ratioMax: 
     async run(effort) {
       await using stack = new AsyncDisposableStack()
       const stage = await openStage(stack, { roundTripMs })
+      const visits = effort === QUICK || roundTripMs > 0 ? 1 : LOOPBACK_VISITS_PER_RUN
       const results = await inTurns(LIBRARIES, effort.rounds, async (library) => {
         const [direct, answer]: [number[], number[]] = [[], []]
-        while (answer.length < (effort === QUICK ? 1 : VISITS_PER_RUN)) {
+        while (answer.length < visits) {
           const guest = await stage.visit(library)
           const { startedAtMs, answeredAtMs, directAtMs } = await timesOf(library, guest)
           answer.push(answeredAtMs - startedAtMs)

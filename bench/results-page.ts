@@ -27,8 +27,11 @@ function comparisons(rows: readonly Row[]): Section {
     return [
       row.title,
       summarize(row.samples[WAYPOST]!, row.unit),
-      others.map(([name, values]) => `${name}: ${summarize(values, row.unit)}`).join('<br>'),
-      others.map(([name]) => summarizeRatios(row, name)).join('<br>'),
+      others
+        .map(
+          ([name, values]) => `${name}: ${summarize(values, row.unit)}, ratio ${summarizeRatios(row, name)}`,
+        )
+        .join('<br>'),
       row.goals
         .map((goal) => `${describeGoal(row, goal)}: ${isMet(row, goal) ? 'met' : '**missed**'}`)
         .join('<br>'),
@@ -39,7 +42,7 @@ function comparisons(rows: readonly Row[]): Section {
     unit,
     bars: Object.entries(samples).map(([label, values]) => ({ label, values, isOurs: label === WAYPOST })),
   }))
-  return { table: [['', WAYPOST, 'Others', 'Ratio', 'Goal'], ...lines], panels }
+  return { table: [['', WAYPOST, 'Others', 'Goal'], ...lines], panels }
 }
 
 /** Scaling rows are named `scaling/SIZE/METRIC`. The table has a line for each metric, and a column for each size. */

@@ -3,6 +3,7 @@
 
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
+import { totalmem } from 'node:os'
 import { join } from 'node:path'
 import {
   type Benchmark,
@@ -20,9 +21,9 @@ import { cpuCost, cpuMilliseconds } from './process-cost.ts'
 import { startWorkerd, type Workerd } from './server.ts'
 import { Visitor } from './visitors.ts'
 
-export const ROOM_SIZES = [2, 10, 100, 1_000]
+const ROOM_SIZES = [2, 10, 100, 1_000]
 
-export const SCALING_METRICS = {
+const SCALING_METRICS = {
   join: { title: 'Time to join', unit: 'ms' },
   'join-cpu': { title: 'Edge CPU for a join', unit: 'CPU ms' },
   'first-message': { title: "A member's first message reaches everyone", unit: 'ms' },
@@ -43,6 +44,8 @@ const STEP_MS_MAX = 120_000
 /** The crowd counts as idle when it uses less than this share of a core. */
 const IDLE_CPU_SHARE = 0.25
 const IDLE_CHECK_MS = 200
+/** Each client keeps about this much state for each other member (measured in December 2026), and the crowd holds all clients. */
+const BYTES_PER_PAIR = 15_000
 
 interface Crowd {
   /** Resolves to the time at which the last member received this text. */
@@ -52,7 +55,15 @@ interface Crowd {
 }
 
 async function gather(stack: AsyncDisposableStack, port: number, members: number): Promise<Crowd> {
-  const child = fork(join(import.meta.dirname, 'scaling-crowd.ts'), [`${port}`, ROOM, `${members}`])
+  const [neededBytes, usableBytes] = [members ** 2 * BYTES_PER_PAIR, 0.85 * totalmem()]
+  if (neededBytes > usableBytes)
+    throw new Error(
+      `${members} clients need about ${Math.round(neededBytes / 1e9)} GB of memory, which this machine cannot spare`,
+    )
+  const execArgv = [...process.execArgv, `--max-old-space-size=${Math.floor(usableBytes / 2 ** 20)}`]
+  const child = fork(join(import.meta.dirname, 'scaling-crowd.ts'), [`${port}`, ROOM, `${members}`], {
+    execArgv,
+  })
   stack.defer(() => void child.kill('SIGKILL'))
   const exited = once(child, 'exit').then(([code]) =>
     Promise.reject(new Error(`the crowd exited with code ${code}`)),
@@ -69,7 +80,7 @@ async function gather(stack: AsyncDisposableStack, port: number, members: number
   }
   await next((report) => {
     if (report.kind !== 'joined') return false
-    if (report.members % 50 === 0) progress.show(`${report.members} of ${members} members have joined`)
+    if (report.members % 25 === 0) progress.show(`${report.members} of ${members} members have joined`)
     return report.members === members
   })
   return {
