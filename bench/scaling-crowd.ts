@@ -1,5 +1,6 @@
 // The process that holds the members of a room for scaling.ts. It reports each join, and each message that all members have received.
 
+import { performance } from 'node:perf_hooks'
 import { sleep, systemMs } from './benchmark.ts'
 import type { CrowdReport } from './scaling.ts'
 import { Visitor } from './visitors.ts'
