@@ -81,7 +81,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
       'sender.ts',
     ),
     tests: [
-      'test/core/group-encryption/{golden,erasure,certificate,group-session,attacks,frame-buffer}.test.ts',
+      'test/core/group-encryption/{golden,erasure,boundaries,certificate,group-session,attacks,frame-buffer}.test.ts',
     ],
     skip: [
       'with pure',
