@@ -69,7 +69,15 @@ export const AREAS: Readonly<Record<string, Area>> = {
       'sender.ts',
     ),
     tests: ['test/core/session/records/*.test.ts', 'test/core/session/handshake/golden.test.ts'],
-    skip: ['pure with', 'with pure', 'mixed with', 'with mixed', 'of random bytes', 'if any bit is flipped'],
+    skip: [
+      'pure with',
+      'with pure',
+      'mixed with',
+      'with mixed',
+      'of random bytes',
+      'agrees with a complete list',
+      'if any bit is flipped',
+    ],
   },
   groups: {
     mutate: within(
@@ -94,7 +102,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
   },
   mail: {
     mutate: within('protocol/mail/crypto', 'ratchet.ts', 'decryption.ts', 'initial-message.ts'),
-    tests: ['test/mail/crypto/{golden,erasure,ratchet,messages,attacks,forgeries}.test.ts'],
+    tests: ['test/mail/crypto/{golden,erasure,ratchet,decryption,messages,attacks,forgeries}.test.ts'],
     skip: [
       'arbitrary',
       'cannot fill the list',

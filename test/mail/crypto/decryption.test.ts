@@ -1,0 +1,62 @@
+// Tests which session record a decrypted envelope is filed under, and envelopes whose keys are invalid.
+
+import { expect, it } from 'vitest'
+import { SIZES } from '../../../protocol/core/crypto/suite.ts'
+import { ADDRESS_AT } from '../../../protocol/mail/crypto/envelope.ts'
+import { encapsulated } from '../../../protocol/mail/crypto/initial-message.ts'
+import { nextSendingKey } from '../../../protocol/mail/crypto/ratchet.ts'
+import { newSessionRecord } from '../../../protocol/mail/crypto/session-record.ts'
+import { MAIL_REMEMBERED_OF_PEER_MAX } from '../../../protocol/mail/limits.ts'
+import { suiteOf } from '../../core/crypto/suites.ts'
+import { NOW, pairOf } from './correspondents.ts'
+
+const suite = await suiteOf('native')
+const dropped = (reason: string) => ({ kind: 'drop', reason })
+
+it('a first message joins an existing record only if both the peer and the device match', async () => {
+  const { alice, bob } = await pairOf(suite)
+  const envelope = await alice.writes(bob, 'hello')
+  bob.book = [
+    { ...newSessionRecord(bob.id, 1), mailbox: alice.mailbox },
+    { ...newSessionRecord(alice.id, 2), mailbox: bob.mailbox },
+    { ...newSessionRecord(alice.id, 3), mailbox: alice.mailbox },
+  ]
+  expect(await bob.opens(envelope)).toMatchObject({ introduced: true, sessionRecord: { createdAtMs: 3 } })
+  await bob.reads(envelope)
+  expect(await bob.opens(await alice.writes(bob, 'again'))).toMatchObject({ introduced: false })
+})
+
+it('a damaged first message yields a drop, without any new state', async () => {
+  const { alice, bob } = await pairOf(suite)
+  const envelope = await alice.writes(bob, 'hello')
+  expect(await bob.opens(envelope.with(-1, ~envelope.at(-1)!))).toEqual(dropped('unopened'))
+  expect(await bob.opens(envelope.fill(0, ADDRESS_AT - 32, ADDRESS_AT))).toEqual(dropped('not-for-us'))
+})
+
+it('a sender whose share of the remembered sessions is full needs a one-time prekey', async () => {
+  const { alice, bob } = await pairOf(suite)
+  await bob.reads(await alice.writes(bob, 'hello', { oneTime: false }))
+  const remembered = Array(MAIL_REMEMBERED_OF_PEER_MAX).fill(bob.prekeys.remembered[0])
+  bob.prekeys = { ...bob.prekeys, remembered }
+  const results: string[] = []
+  for (const oneTime of [false, true]) {
+    alice.loses()
+    results.push(await bob.reads(await alice.writes(bob, 'again', { oneTime })))
+  }
+  expect(results).toEqual(['(too-much-held)', 'again'])
+})
+
+it('an invalid ciphertext from the peer is dropped, and an invalid key in our own state is an error', async () => {
+  const { alice, bob } = await pairOf(suite)
+  await bob.reads(await alice.writes(bob, 'hello'))
+  await bob.writes(alice, 'lost')
+  const record = bob.with(alice)!
+  const session = record.sessions[0]!
+  const phase = { ...session.phase, ciphertext: new Uint8Array(SIZES.kemCiphertext) }
+  bob.keeps({ ...record, sessions: [{ ...session, phase }] })
+  expect(await alice.opens(await bob.writes(alice, 'invalid'), NOW)).toEqual(dropped('not-a-key'))
+  const peerKey = new Uint8Array(SIZES.kemPublicKey)
+  await expect(encapsulated(suite, peerKey)).rejects.toThrow('invalid prekey')
+  const damaged = { ...session, phase: { kind: 'receiving' as const, peerKey, before: 0 } }
+  await expect(nextSendingKey(suite, damaged)).rejects.toThrow('invalid ratchet key')
+})
