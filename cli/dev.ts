@@ -173,8 +173,11 @@ async function servePage(project: Project, edge: string, isShared: boolean): Pro
 
 function startBuiltEdge(project: Project, port: number): Promise<LocalEdge> {
   const wrangler = dirname(project.resolve('wrangler/package.json'))
-  const stateFolder = project.workFolder('state')
-  return startLocalEdge({ project: wrangler, port, stateFolder, vars: readDevVars(project.folder) })
+  // This is where `wrangler dev --persist-to` keeps objects, so the data survives when the application gains functions.
+  const stateFolder = join(project.workFolder('state'), 'v3', 'do')
+  mkdirSync(stateFolder, { recursive: true })
+  const vars = readDevVars(project.folder)
+  return startLocalEdge({ project: wrangler, port, stateFolder, name: project.name, vars })
 }
 
 async function startCloudEdge(project: Project, port: number): Promise<LocalEdge> {
@@ -210,7 +213,8 @@ async function wranglerOptions(
   const shared = isShared ? ['--ip', '0.0.0.0'] : []
   if (!project.hasWorker) {
     const { path } = await writeWorker(project, project.workFolder('dev'), site)
-    return [...shared, '--config', path, '--env-file', join(project.folder, DEV_VARS)]
+    const [secrets, state] = [join(project.folder, DEV_VARS), project.workFolder('state')]
+    return [...shared, '--config', path, '--env-file', secrets, '--persist-to', state]
   }
   if (site !== undefined) return [...shared, '--assets', site]
   // wrangler fails to start if its assets folder does not exist.

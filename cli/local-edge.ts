@@ -34,6 +34,8 @@ export interface LocalEdgeOptions {
   readonly port: number
   /** Where Durable Objects are stored. */
   readonly stateFolder: string
+  /** The Worker's name. Objects are stored under it in the same way as by wrangler, so that both can use one folder. */
+  readonly name: string
   /** Settings and secrets that override the defaults. */
   readonly vars: Readonly<Record<string, string | number>>
 }
@@ -100,7 +102,7 @@ function listeningPort(child: ChildProcess): Promise<number> {
 const workerdBinary = (folder: string): string =>
   createRequire(join(folder, 'package.json'))('workerd').default
 
-function workerdConfig(folder: string, { port, stateFolder, vars }: LocalEdgeOptions): string {
+function workerdConfig(folder: string, { port, stateFolder, name: worker, vars }: LocalEdgeOptions): string {
   const { compatibility_date, compatibility_flags, durable_objects, vars: defaults } = edgeConfig()
   const text = (value: unknown) => JSON.stringify(String(value))
   const file = (name: string) =>
@@ -125,7 +127,7 @@ const edge :Workerd.Worker = (
   modules = [${[entry, ...others].map(file).join(', ')}],
   compatibilityDate = ${text(compatibility_date)},
   compatibilityFlags = [${compatibility_flags.map(text).join(', ')}],
-  durableObjectNamespaces = [${bindings.map(({ class_name: name }) => `(className = ${text(name)}, uniqueKey = ${text(name)}, enableSql = true)`).join(', ')}],
+  durableObjectNamespaces = [${bindings.map(({ class_name: name }) => `(className = ${text(name)}, uniqueKey = ${text(`${worker}-${name}`)}, enableSql = true)`).join(', ')}],
   durableObjectStorage = (localDisk = "objects"),
   bindings = [${[
     ...bindings.map(

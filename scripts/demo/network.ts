@@ -86,7 +86,7 @@ export class Network {
       // Peers on one machine need no STUN server, so the demo works without the internet.
       ICE_SERVERS: '[]',
     }
-    this.#edge = await startLocalEdge({ project: root, port: this.#port, stateFolder, vars })
+    this.#edge = await startLocalEdge({ project: root, port: this.#port, stateFolder, name: 'demo', vars })
   }
 
   /** Ends the edge's process with SIGKILL, so that it cannot warn anyone. */

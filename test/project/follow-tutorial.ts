@@ -51,7 +51,11 @@ async function editMain(app: string, pages: readonly Page[], edit: (code: string
   await Promise.all(reloads)
 }
 
-async function withDev(app: string, browser: Browser, use: (url: string) => Promise<void>): Promise<void> {
+async function withDev<Result>(
+  app: string,
+  browser: Browser,
+  use: (url: string) => Promise<Result>,
+): Promise<Result> {
   const dev = spawn('npx', ['waypost', 'dev'], { cwd: app, env, stdio: ['ignore', 'pipe', 'inherit'] })
   const closed = once(dev, 'close')
   try {
@@ -62,7 +66,7 @@ async function withDev(app: string, browser: Browser, use: (url: string) => Prom
       })
       closed.then(() => reject(new Error('npx waypost dev ended before it printed an address')), reject)
     })
-    await use(url)
+    return await use(url)
   } finally {
     await Promise.all(browser.contexts().map((context) => context.close()))
     dev.kill()
@@ -70,8 +74,8 @@ async function withDev(app: string, browser: Browser, use: (url: string) => Prom
   }
 }
 
-/** Steps 2 to 4, on an open edge. */
-async function asGuests(app: string, browser: Browser, url: string): Promise<void> {
+/** Steps 2 to 4, on an open edge. Resolves to the URL fragment of the to-do list. */
+async function asGuests(app: string, browser: Browser, url: string): Promise<string> {
   const context = await browser.newContext()
   const [one, two] = [await open(context, url), await open(context, url)]
   const met = () => Promise.all([one, two].map((page) => see(page, /\(you\), Guest \d+$/)))
@@ -91,16 +95,16 @@ async function asGuests(app: string, browser: Browser, url: string): Promise<voi
   await one.locator('#tasks input:checked').waitFor()
   for (const page of [one, two]) await page.close({ runBeforeUnload: true })
   await see(await open(context, listUrl), 'Buy milk')
+  return new URL(listUrl).hash
 }
 
-/** Steps 6 and 7, on a closed edge. */
-async function asUsers(app: string, browser: Browser, url: string): Promise<void> {
-  const ada = await open(await browser.newContext(), url)
+/** Steps 6 and 7, on a closed edge. The list that the guests made must still be there. */
+async function asUsers(app: string, browser: Browser, listUrl: string): Promise<void> {
+  const ada = await open(await browser.newContext(), listUrl)
   await submit(ada, 'login', { user: 'ada', password: 'wrong' })
   await see(ada, 'The user name or password is wrong.')
   await submit(ada, 'login', { user: 'ada', password: 'ada-password' })
-  await ada.waitForURL(/#./)
-  const listUrl = ada.url()
+  await see(ada, 'Buy milk')
   const bob = await open(await browser.newContext(), listUrl)
   await submit(bob, 'login', { user: 'bob', password: 'bob-password' })
   await see(ada, 'ada (you), bob')
@@ -137,13 +141,13 @@ export async function followTutorial(): Promise<void> {
     write('tsconfig.json', blocks(1, 'json')[0])
     write('client.ts', blocks(2, 'ts')[0])
     write('main.ts', blocks(2, 'ts')[1])
-    await withDev(app, browser, (url) => asGuests(app, browser, url))
+    const list = await withDev(app, browser, (url) => asGuests(app, browser, url))
 
     run(blocks(5, 'sh')[0], app)
     appendFileSync(join(app, '.dev.vars'), blocks(5, 'ini')[0])
     write('functions.ts', blocks(5, 'ts')[0])
     write('client.ts', blocks(6, 'ts')[0])
-    await withDev(app, browser, (url) => asUsers(app, browser, url))
+    await withDev(app, browser, (url) => asUsers(app, browser, url + list))
 
     execFileSync(process.execPath, [join(root, 'node_modules/typescript/bin/tsc'), '-p', app], {
       stdio: 'inherit',
