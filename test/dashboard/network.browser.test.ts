@@ -330,12 +330,12 @@ async function expectAccessible({ page }: OperatorPage, address: string): Promis
   }
 }
 
-describe('README screenshots', () => {
+describe('the screenshots in the operations guide', () => {
   it('are present and small, and can be regenerated', async () => {
     const folder = mkdtempSync(join(tmpdir(), 'waypost-pictures-'))
     try {
       await takePictures(folder)
-      const readme = readFileSync(join(root, 'README.md'), 'utf8')
+      const guide = readFileSync(join(root, 'docs', 'operations.md'), 'utf8')
       for (const name of PICTURES) {
         const [kept, taken] = [join(root, 'docs', 'images'), folder].map((each) =>
           readFileSync(join(each, name)),
@@ -343,7 +343,7 @@ describe('README screenshots', () => {
         expect(kept?.length, name).toBeLessThan(PICTURE_BYTES_MAX)
         // Bytes 16 to 19 of a PNG are its width. A different width means that the page changed.
         expect(taken?.subarray(16, 20), name).toEqual(kept?.subarray(16, 20))
-        expect(readme).toContain(`docs/images/${name}`)
+        expect(guide).toContain(`images/${name}`)
       }
     } finally {
       rmSync(folder, { recursive: true })
