@@ -179,9 +179,6 @@ async function nextTurn(
   const turn = session.turn + 1
   const { root, chain } = await turnSecrets(suite.hash, session, turn, sharedSecret, header)
   const begun: ReceivingChain = { turn, headerKeys, key: chain, next: 0, skipped: [] }
-  const before = [...(previous === undefined ? [] : [previous]), ...older].filter(
-    ({ skipped }) => skipped.length > 0,
-  )
   return {
     ...session,
     turn,
@@ -189,7 +186,7 @@ async function nextTurn(
     peerCreatedAtMs:
       session.peerCreatedAtMs || Math.max(1, Math.min(header.createdAtMs, nowMs + MAIL_CLOCK_SKEW_MS)),
     phase: { kind: 'receiving', peerKey: header.ratchetKey.slice(), before: phase.next },
-    receiving: [begun, ...before],
+    receiving: previous === undefined ? [begun] : [begun, previous, ...older],
   }
 }
 

@@ -69,17 +69,17 @@ export interface SendingStep {
 
 /** Returns the key for our next message, starting a new turn if the last message was the peer's. */
 export async function nextSendingKey(suite: Suite, session: Session): Promise<SendingStep> {
-  const begun = session.phase.kind === 'sending' ? session : await beginTurn(suite, session)
+  const begun = await beginTurn(suite, session)
   const phase = begun.phase as SendingPhase
   const { messageKey, chain } = await step(suite.hash, phase.key)
   const sending = { ...phase, key: chain, next: phase.next + 1 }
   return { session: { ...begun, phase: sending }, sending, messageKey, number: phase.next }
 }
 
+/** Begins a turn of ours, unless one is already in progress. */
 async function beginTurn(suite: Suite, session: Session): Promise<Session> {
   const { phase, root } = session
-  if (phase.kind !== 'receiving')
-    throw new TypeError('cannot begin a sending turn, because one is already in progress')
+  if (phase.kind === 'sending') return session
   const turn = session.turn + 1
   const seed = suite.random(SIZES.kemSeed)
   const { publicKey: ratchetKey } = await suite.kem.keyPair(seed)
