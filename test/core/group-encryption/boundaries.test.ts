@@ -10,7 +10,7 @@ import {
   writeService,
 } from '../../../protocol/core/group-encryption/frames.ts'
 import { GroupSession } from '../../../protocol/core/group-encryption/group-session.ts'
-import { SenderChain } from '../../../protocol/core/group-encryption/key-chain.ts'
+import { ReceiverChain, SenderChain } from '../../../protocol/core/group-encryption/key-chain.ts'
 import { BROADCAST_HELD_MS } from '../../../protocol/core/group-encryption/limits.ts'
 import {
   BROADCAST_DEPARTED_MS,
@@ -155,6 +155,15 @@ it('a receiver that was lost requests no key if one has arrived in the meantime'
   expect(await bob.receiveFrame('ada', frame, 0)).toEqual(dropped('too-far'))
   await bob.receiveService('ada', writeService(context.tag, 'key', far, chain.key), 0)
   expect(await bob.wake(BROADCAST_HELD_MS)).toEqual([])
+})
+
+it('a chain that may not skip any frames still opens the next one', async () => {
+  const sender = new SenderChain(suite, await fakeEd25519.signingKey(suite.random(32)), 0)
+  const receiver = new ReceiverChain(suite, fakeEd25519, sender.position, sender.key)
+  const frame = async () => ({ ...sender.position, sealed: await sender.seal(NO_BYTES, pad(NO_BYTES)) })
+  const [first, second] = [await frame(), await frame()]
+  expect(await receiver.open(NO_BYTES, second, () => false)).toBe('too-far')
+  expect(await receiver.open(NO_BYTES, first, () => false)).toEqual(pad(NO_BYTES))
 })
 
 it('the buffer budget counts each item with its overhead', () => {

@@ -1,4 +1,4 @@
-// Tests which session record a decrypted envelope is filed under, and envelopes whose keys are invalid.
+// Tests which session record a decrypted envelope is filed under, what that record retains, and envelopes whose keys are invalid.
 
 import { expect, it } from 'vitest'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
@@ -24,6 +24,30 @@ it('a first message joins an existing record only if both the peer and the devic
   expect(await bob.opens(envelope)).toMatchObject({ introduced: true, sessionRecord: { createdAtMs: 3 } })
   await bob.reads(envelope)
   expect(await bob.opens(await alice.writes(bob, 'again'))).toMatchObject({ introduced: false })
+})
+
+it('a record copies its fields, so that it does not keep a decrypted introduction or header in memory', async () => {
+  const { alice, bob } = await pairOf(suite)
+  await bob.reads(await alice.writes(bob, 'hello'))
+  const introduced = bob.with(alice)!
+  await alice.reads(await bob.writes(alice, 'hello to you'))
+  const peerKeys = [...introduced.sessions, ...alice.with(bob)!.sessions].flatMap(({ phase }) =>
+    phase.kind === 'receiving' ? [phase.peerKey] : [],
+  )
+  const fields = [introduced.mailbox!, introduced.sessions[0]!.id, ...peerKeys]
+  expect(fields.map((field) => field.buffer.byteLength - field.length)).toEqual([0, 0, 0, 0])
+})
+
+it("a record keeps the peer's finished turns only while their messages are missing", async () => {
+  const { alice, bob } = await pairOf(suite)
+  const turns = () => bob.with(alice)!.sessions[0]!.receiving.map(({ turn }) => turn)
+  const late = await alice.writes(bob, 'late')
+  for (const kept of [[0], [2, 0], [4, 0]]) {
+    await bob.reads(await alice.writes(bob, 'question'))
+    expect(turns()).toEqual(kept)
+    await alice.reads(await bob.writes(alice, 'answer'))
+  }
+  expect([await bob.reads(late), turns()]).toEqual(['late', [4]])
 })
 
 it('a damaged first message yields a drop, without any new state', async () => {

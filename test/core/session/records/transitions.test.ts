@@ -140,6 +140,12 @@ it('the highest path and lane can be used, and a new link has no keys to expire'
   expect(await bob.hears(await alice.says('last', channel), channel)).toBe('last')
 })
 
+it('a replay window rejects a replay after it has slid past that number and cleared its bit', () => {
+  const window = new ReplayWindow()
+  const sequences = [5, WINDOW + 6, 5, 7]
+  expect(sequences.map((sequence) => window.take(sequence))).toEqual([true, true, false, true])
+})
+
 it('a full replay window accepts exactly the numbers that it has not seen, after jumps of any size', () => {
   const window = new ReplayWindow()
   let highest = -1
