@@ -7,18 +7,21 @@
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
-import type { Secrets } from '../../../protocol/core/identity/storage/identity-record.ts'
+import type { Identity as Peer } from '../../../protocol/core/identity/keys.ts'
 import { type Identity, withSession } from './identity.ts'
 import type { Storage } from './storage.ts'
 
 const isOfOriginal = (connectionId: string) => (fromBase64url(connectionId)?.[0] ?? 0x80) < 0x80
 
-export async function withDeviceSession(suite: Suite, secrets: Secrets, storage: Storage): Promise<Identity> {
-  const peer = await identityFromRoot(suite, secrets.root)
+export async function withDeviceSession(
+  suite: Suite,
+  peer: Peer,
+  isOriginal: boolean,
+  storage: Storage,
+): Promise<Identity> {
   let identity = await withSession(suite, peer)
-  while (isOfOriginal(identity.connectionId) !== secrets.isOriginal) identity = await withSession(suite, peer)
-  if (secrets.isOriginal) return { ...identity, isOwnConnection: async (id) => isOfOriginal(id) }
+  while (isOfOriginal(identity.connectionId) !== isOriginal) identity = await withSession(suite, peer)
+  if (isOriginal) return { ...identity, isOwnConnection: async (id) => isOfOriginal(id) }
   const stored = storage.commit(new Map([[`connections/${identity.connectionId}`, NO_BYTES]]))
   stored.catch(() => {}) // A full disk must not prevent connecting. `isOwnConnection` reports the failure.
   const isOwnConnection = (id: string) => stored.then(() => storage.get(`connections/${id}`)).then(Boolean)

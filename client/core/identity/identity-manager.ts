@@ -6,6 +6,7 @@ import { identityError } from '../../../protocol/core/base/identity-errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
+import type { Identity as Peer } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { FEATURE_KEY_LABEL, identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
 import { type BackupProblem, makeBackup, openBackup } from '../../../protocol/core/identity/storage/backup.ts'
@@ -119,6 +120,8 @@ interface Place {
 interface Unlocked {
   readonly id: PeerId
   readonly secrets: Secrets
+  /** The signing key, which is slow to derive where WebCrypto lacks ML-DSA. */
+  readonly peer: Peer
   /** The whole storage, including the folders of all keys. */
   readonly storage: Storage & { close(): Promise<void> }
 }
@@ -138,7 +141,7 @@ export async function openPersistentIdentity(
   try {
     const unlocked = await unlockOrCreate(place, database, secret, signal)
     const { id, secrets, storage } = unlocked
-    const opened = await withKeys(place, storage, secrets, await rootsIn(storage, FORMER))
+    const opened = await withKeys(place, unlocked, await rootsIn(storage, FORMER))
     wipe(secrets)
     const { ended, stop } = watchEnd(place.device, name, id)
     const release = async (reason?: WaypostError) => {
@@ -169,8 +172,10 @@ async function unlockOrCreate(
   signal: AbortSignal,
 ): Promise<Unlocked> {
   const { suite } = place.cryptography
-  const current = async () =>
-    (await database.identity()) === undefined ? undefined : unlock(place, database)
+  const current = async () => {
+    const stored = await database.identity()
+    return stored && unlock(place, database, stored)
+  }
   const isUsable = async ({ id, storage }: Unlocked) => !secret || !(await storage.get(OUTDATED + id))
   let unlocked = await current()
   if (unlocked && (await isUsable(unlocked))) return unlocked
@@ -182,17 +187,20 @@ async function unlockOrCreate(
     const root = secret ? await orAborted(rootFromSecret(suite.hash, secret), signal) : undefined
     if (unlocked && root) await exchangeRoot(place, database, unlocked, root)
     else await add(place, database, newSecrets(suite.random, root))
-    return await unlock(place, database)
+    return await unlock(place, database, await database.identity())
   } finally {
     release?.()
   }
 }
 
-async function unlock(place: Place, database: Database): Promise<Unlocked> {
-  const stored = await database.identity()
-  const secrets = await secretsOf(place, stored)
-  const id = peerIdText((stored as StoredIdentity).id)
-  return { id, secrets, storage: await encryptedStorage(place.cryptography, secrets.store, database) }
+async function unlock(
+  place: Place,
+  database: Database,
+  stored: StoredIdentity | 'damaged' | undefined,
+): Promise<Unlocked> {
+  const { secrets, peer } = await secretsOf(place, stored)
+  const storage = await encryptedStorage(place.cryptography, secrets.store, database)
+  return { id: peerIdText(peer.id), secrets, peer, storage }
 }
 
 /** Runs the work on its own connection to the database, which stays open if the client closes meanwhile. */
@@ -203,7 +211,7 @@ async function withUnlocked<Result>(
   const database = await place.device.open(place.name)
   let unlocked: Unlocked | undefined
   try {
-    unlocked = await unlock(place, database)
+    unlocked = await unlock(place, database, await database.identity())
     return await work(unlocked, database)
   } finally {
     if (unlocked) wipe(unlocked.secrets)
@@ -216,15 +224,17 @@ const rootsIn = async (storage: Storage, folder: string) =>
 
 async function withKeys(
   { cryptography: { suite } }: Place,
-  whole: Storage,
-  secrets: Secrets,
+  { storage: whole, secrets, peer }: Omit<Unlocked, 'id'>,
   formerRoots: Uint8Array[],
 ) {
   const withFeatureKey = async (identity: Identity, root: Uint8Array) => ({
     ...identity,
     featureKey: await suite.hash.hmac(root, FEATURE_KEY_LABEL),
   })
-  const identity = await withFeatureKey(await withDeviceSession(suite, secrets, whole), secrets.root)
+  const identity = await withFeatureKey(
+    await withDeviceSession(suite, peer, secrets.isOriginal, whole),
+    secrets.root,
+  )
   const former = await Promise.all(
     formerRoots.map(async (root) =>
       withFeatureKey(await withSession(suite, await identityFromRoot(suite, root)), root),
@@ -277,8 +287,10 @@ function replace<Result>(
       throw new WaypostError('secret-failed', 'the new secret has been used before', {
         hint: 'Raise the `version` of `createIdentitySecret`, or create a new passkey or recovery phrase.',
       })
+    const secrets = { ...old.secrets, root, isOriginal: false }
+    const peer = await identityFromRoot(place.cryptography.suite, root)
     // An interrupted attempt may have moved documents to the identity of yet another secret.
-    const keys = await withKeys(place, storage, { ...old.secrets, root, isOriginal: false }, [
+    const keys = await withKeys(place, { storage, secrets, peer }, [
       ...used,
       ...(await rootsIn(storage, ATTEMPTED)),
     ])
@@ -350,7 +362,7 @@ async function exportBackup(
   checkPassphrase('export: passphrase', passphrase)
   const unlock = takeOption('export', 'unlock', options)
   const { device, cryptography } = await deviceFor(directory)
-  const secrets = await secretsOf(
+  const { secrets } = await secretsOf(
     { device, cryptography, name, passphrase: unlock },
     await read(device, name),
   )
@@ -457,7 +469,7 @@ const OPEN_CODES: Readonly<Record<OpenProblem, readonly [IdentityCode, string]>>
 async function secretsOf(
   { device, cryptography, name, passphrase }: Place,
   stored: StoredIdentity | 'damaged' | undefined,
-): Promise<Secrets> {
+): Promise<Pick<Unlocked, 'secrets' | 'peer'>> {
   const failed = (problem: OpenProblem, more = '') => {
     const [code, why] = OPEN_CODES[problem]
     return identityError(code, `the identity '${name}' ${device.where} ${why}${more}`)
@@ -468,9 +480,9 @@ async function secretsOf(
   const secrets = await openSecrets(cryptography, key, { name, id, locked }, sealed, passphrase)
   if (typeof secrets === 'string')
     throw failed(secrets, !locked && secrets === 'wrong-passphrase' ? '; it has none' : '')
-  const opened = await identityFromRoot(cryptography.suite, secrets.root)
-  if (!equalBytes(opened.id, id)) throw failed('damaged')
-  return secrets
+  const peer = await identityFromRoot(cryptography.suite, secrets.root)
+  if (!equalBytes(peer.id, id)) throw failed('damaged')
+  return { secrets, peer }
 }
 
 function describe(
