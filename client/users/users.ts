@@ -174,10 +174,13 @@ export class Users {
   async #start(): Promise<void> {
     const { client, edges } = this.#host
     checkOptions('connect: replace', client.replace, ['identity', 'device', 'note'])
-    if (await this.#read('removed')) throw identityError('device-removed', 'this device has been removed')
-    for (const [, bytes] of await this.#host.storage.list('userId/'))
-      this.#see(JSON.parse(new TextDecoder().decode(bytes)))
-    const stored = await this.#read<Enrolment>('enrolment')
+    const [isRemoved, seen, stored] = await Promise.all([
+      this.#read('removed'),
+      this.#host.storage.list('userId/'),
+      this.#read<Enrolment>('enrolment'),
+    ])
+    if (isRemoved) throw identityError('device-removed', 'this device has been removed')
+    for (const [, bytes] of seen) this.#see(JSON.parse(new TextDecoder().decode(bytes)))
     this.#adopt(stored?.user)
     edges.on('online', (isOnline) => {
       if (isOnline) for (const edge of edges.configured) if (!this.#enrolments.has(edge)) this.#confirm(edge)
