@@ -130,14 +130,17 @@ export class Membership {
 
   /**
    * Loads the stored roster entries, which were verified when they arrived. Creates the document if there are no entries and `creation`
-   * is set.
+   * is set. `confirmed` is the hash of the newest entry that the edge has confirmed.
    */
-  async load(stored: readonly Uint8Array[], creation: DocumentAccess['creation']): Promise<void> {
+  async load(
+    stored: readonly Uint8Array[],
+    creation: DocumentAccess['creation'],
+    confirmed: Uint8Array = ZERO_HASH,
+  ): Promise<void> {
     for (const entry of await Promise.all(stored.map((bytes) => this.signatures.parse(bytes)))) {
       const change = this.roster.check(entry)
       if (change !== undefined) this.roster.apply(entry, change)
     }
-    const confirmed = (await this.#device.loadConfirmedHash()) ?? ZERO_HASH
     this.#confirmed = this.roster.entries.findIndex(({ hash }) => equalBytes(hash, confirmed)) + 1
     if (this.roster.version > 0 || creation === undefined) return
     // The entry's content is deterministic, so every device creates the same one.

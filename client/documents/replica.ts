@@ -76,9 +76,9 @@ export class Replica {
     // The '~' tells `signOut()` that pending updates of the catalogue are not the user's work.
     const tab = (access.creation?.salt === CATALOGUE_SALT ? '~' : '') + toBase64url(suite.random(9))
     const device = new DeviceLog({ ...ports, name: toBase64url(access.id), tab })
-    const { roster, updates } = await device.load()
+    const [{ roster, updates }, confirmed] = await Promise.all([device.load(), device.loadConfirmedHash()])
     const membership = new Membership(suite, access, device)
-    await membership.load(roster, access.creation)
+    await membership.load(roster, access.creation, confirmed)
     if (updates.length === 0 && options.initial) Y.applyUpdate(options.doc, await options.initial())
     return new Replica(toBase64url(access.id), ports, membership, device, options, updates)
   }
@@ -131,9 +131,8 @@ export class Replica {
     // Resend our awareness state, because the others drop states encrypted with an old key.
     membership.onChange = () => this.presence.announce()
     if (doc.store.clients.size > 0) device.addPending(Y.encodeStateAsUpdate(doc), 0)
-    doc.on('update', this.#updated)
     doc.on('beforeTransaction', this.#detectDamageSoon)
-    this.#apply(updates, 'edge')
+    this.#restore(updates)
   }
 
   receiveFromPeer(peer: SyncPeer, message: Uint8Array): void {
@@ -155,6 +154,21 @@ export class Replica {
     this.log.close()
     this.#sweepAlarm?.cancel()
     await this.device.commit()
+  }
+
+  /**
+   * Applies the stored updates, and starts listening for edits. Yjs would encode the whole document again for an `update` listener, so we
+   * add ours afterwards, unless an observer reacts to the stored content with an edit of its own.
+   */
+  #restore(updates: readonly Uint8Array[]): void {
+    const { doc } = this
+    const listenIfLocal = ({ origin }: Y.Transaction) => {
+      if (origin !== this) doc.on('update', this.#updated)
+    }
+    doc.on('beforeObserverCalls', listenIfLocal)
+    this.#apply(updates, 'edge')
+    doc.off('beforeObserverCalls', listenIfLocal)
+    doc.on('update', this.#updated) // Yjs ignores a listener that it already has.
   }
 
   readonly #updated = (update: Uint8Array, origin: unknown): void => {

@@ -4,7 +4,7 @@ import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
-import type * as Y from 'yjs'
+import * as Y from 'yjs'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { identitiesIn } from '../../client/core/identity/identity-manager.ts'
 import { syncClosedDocuments } from '../../client/documents/catalogue.ts'
@@ -61,6 +61,15 @@ async function appendEntry(waypost: Waypost, link: string, content: string): Pro
   await saved(document)
   await document.close()
 }
+
+it('an edit that an observer makes while the stored content loads is saved', async () => {
+  const waypost = await client('ada')
+  await appendEntry(waypost, name, 'stored')
+  const doc = new Y.Doc()
+  doc.getText('body').observe(() => doc.getMap('meta').set('isMigrated', true))
+  await (await openDocument(waypost, name, { doc })).close()
+  expect((await openDocument(waypost, name)).doc.getMap('meta').get('isMigrated')).toBe(true)
+})
 
 it('edits and awareness are encrypted, both live and in the log', async () => {
   const waypost = await client()
