@@ -1,6 +1,7 @@
 // Tests what a thief, a restricted token, a lying edge and a wrong secret cannot do to a user. Each test reproduces an attack that worked.
 
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
+import { clientOf } from '../../client/core/client.ts'
 import type { Waypost } from '../../client/index.ts'
 import { type Access, createToken } from '../../client/token.ts'
 import { findUser, removeDevice, replaceIdentity } from '../../client/users/api.ts'
@@ -137,6 +138,32 @@ it('binds a user to the remembered key, whatever the edge says in a room', async
   await fake.channel('dm').send('I am Bob', { to: ada.id })
   await expect.poll(() => received).toEqual([['I am Bob', undefined]])
   expect(stolen).toEqual([])
+})
+
+it("does not take a peer for a user when the edge lists the user's key under that peer's connection id", async () => {
+  const [bobId, lobby, name] = [newUser('bob'), newRoom(), newRoom()]
+  const [ada, bob] = [await open(newUser('ada')), await open(bobId)]
+  await findUser(ada, bobId)
+  const eve = await openClient(edge.url, withAccess({}))
+  const [room] = await Promise.all([ada.join(lobby), eve.join(lobby), ada.join(name)])
+  await expect.poll(() => room.peers.length).toBe(1)
+  const received = inboxOf(ada)
+  eve.channel('dm').on('message', () => 'Eve has read it')
+
+  // We play the edge, and announce Bob's real key and user id in the second room, but with Eve's connection id.
+  const { machine, listener } = clientOf(ada).rooms.get(name)!.connection
+  const [{ session }, { bytes: peer }] = [clientOf(eve).parts.identity, clientOf(bob).parts.identity]
+  machine.roster.setAccess({ kind: 'access', session, denied: 0, user: JSON.stringify({ userId: bobId }) })
+  for (const { member } of machine.roster.see({ address: 99, peer, session, metadata: new Uint8Array() }))
+    listener.arrived(member)
+
+  await eve.channel('dm').send('I am Bob', { to: ada.id })
+  await expect.poll(() => received.length).toBe(1)
+  const answer = await ada
+    .channel('dm')
+    .request('secret', { to: { userId: bobId } })
+    .catch(({ code }) => code)
+  expect([answer, received]).toEqual(['peer-unreachable', [['I am Bob', undefined]]])
 })
 
 it('keeps the outbox when secret() gives a wrong answer', async () => {

@@ -77,7 +77,8 @@ class Requests {
   settle({ endpoint, values, handling }: ReceivedMessage): void {
     handling.finish()
     const request = this.#waiting.get(values[0] as number)
-    if (request?.endpoint.connectionId !== endpoint.connectionId) return this.#owner.dropped('stale')
+    if (request?.endpoint.id !== endpoint.id || request.endpoint.connectionId !== endpoint.connectionId)
+      return this.#owner.dropped('stale')
     if (values.length > 1) request.resolve(values[1])
     else request.reject(new WaypostError('declined', 'request: the listener of the peer threw an error'))
   }

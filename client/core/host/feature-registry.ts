@@ -249,7 +249,10 @@ class FeatureRegistry implements ClientFeatures {
   checkUser(room: Relay, member: KnownMember): void {
     const { access, id, connectionId } = member
     const named = access?.userId ?? access?.unconfirmedUserId
-    const userId = this.extensions.hasOtherKey?.(named, id) ? undefined : named
+    // A link takes its user from this entry, even if a malicious edge has listed the member under the connection id of another peer's link.
+    const link = this.#client.links.all.get(connectionId)
+    const isOtherPeer = link !== undefined && !link.isUnverified && link.id !== id
+    const userId = isOtherPeer || this.extensions.hasOtherKey?.(named, id) ? undefined : named
     if (access === undefined || userId === access.userId) return
     // The roster and the view detect changes by comparing `user`, so it must differ too.
     const user = JSON.stringify({ userId, claims: access.claims })
@@ -364,7 +367,7 @@ export function linkTo(
   to: Endpoint | PeerId,
   feature: string,
 ): PeerLink | undefined {
-  return typeof to === 'string' ? links.find(to, feature) : links.all.get(to.connectionId)
+  return typeof to === 'string' ? links.find(to, feature) : links.to(to)
 }
 
 export function unreachable(to: Endpoint | PeerId): WaypostError {

@@ -4,7 +4,6 @@ import { LinkMeter, type LinkQuality } from '../../../protocol/core/link/link-me
 import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
 import { encodeFeatureMessage } from '../../../protocol/core/wire/feature-message.ts'
 import { nowMs } from '../base/clock.ts'
-import type { Endpoint } from '../base/types.ts'
 import type { WaypostClient } from '../client.ts'
 import { Circuit } from '../link/circuit.ts'
 import type { PeerLink } from '../link/peer-link.ts'
@@ -18,10 +17,6 @@ export function linkControl(
   onChange: LinkControl['onChange'],
 ): LinkControl {
   const { parts, links } = client
-  const find = ({ id, connectionId }: Endpoint) => {
-    const link = links.all.get(connectionId)
-    return link?.id === id ? link : undefined
-  }
   return {
     get canConnect() {
       return parts.notDirect === undefined
@@ -36,19 +31,19 @@ export function linkControl(
       return [...links.all.values()].map((link) => viewOf(link, client))
     },
     of: (endpoint) => {
-      const link = typeof endpoint === 'string' ? links.of(endpoint) : find(endpoint)
+      const link = typeof endpoint === 'string' ? links.of(endpoint) : links.to(endpoint)
       return link && viewOf(link, client)
     },
-    qualityOf: (endpoint) => qualityOf(find(endpoint)),
+    qualityOf: (endpoint) => qualityOf(links.to(endpoint)),
     onChange,
     configure: (settings) => {
       Object.assign(links.settings, settings)
       for (const link of links.all.values()) link.wake()
     },
-    connect: (endpoint) => find(endpoint)?.connect(),
-    reveal: (endpoint) => find(endpoint) && links.reveal(endpoint),
+    connect: (endpoint) => links.to(endpoint)?.connect(),
+    reveal: (endpoint) => links.to(endpoint) && links.reveal(endpoint),
     close: (endpoint) => {
-      const link = find(endpoint)
+      const link = links.to(endpoint)
       if (link !== undefined && !viewOf(link, client).isUsed) links.end(link)
     },
     openCircuit: (endpoint, forward, isCutOff = false) => {

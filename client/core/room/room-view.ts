@@ -158,11 +158,9 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   // ---- what the room's connection reports ------------------------------------------------------------------------------
 
   arrived(endpoint: KnownMember): void {
-    const { links } = this.#client
     const member = endpoint.connectionId
-    // The peer ids are compared because a malicious edge could assign this endpoint the connection id of another peer's link.
-    if (this.#state === 'closed' || this.#isHidden(endpoint) || links.all.get(member)?.id !== endpoint.id)
-      return
+    // The endpoint has no link if a malicious edge has assigned it the connection id of another peer's link.
+    if (this.#state === 'closed' || this.#isHidden(endpoint) || !this.#client.links.to(endpoint)) return
     this.#members.set(member, {
       endpoint,
       peer: this.#snapshot(endpoint, 'connected', {}),
@@ -502,8 +500,8 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   #endpointsOf(to: To): readonly KnownMember[] {
     if (this.#state === 'closed') throw this.shared.closedError()
     const { id, userId, connectionId } = addressOf(to)
-    const member = this.#members.get(connectionId ?? '')
-    if (member !== undefined && this.#isMember(member.endpoint.connectionId)) return [member.endpoint]
+    const named = this.#members.get(connectionId ?? '')?.endpoint
+    if (named && belongsTo(named, to) && this.#isMember(named.connectionId)) return [named]
     const found =
       connectionId === undefined ? this.everyone.filter((endpoint) => belongsTo(endpoint, to)) : []
     if (found.length > 0) return found

@@ -1,8 +1,10 @@
-// Eve is a member of a large room, so she has the keys that encrypt Ada's broadcasts and presence. The edge lets her rewrite what it
-// forwards to Bob. These tests use real clients and a real edge, and play the edge's part at the point where Bob's socket hands over frames.
+// Eve is a member of a room, and the edge helps her. In a large room, she has the keys that encrypt Ada's broadcasts and presence, and may
+// rewrite what the edge forwards to Bob. These tests use real clients and a real edge, and play the edge's part inside the victim's client.
 
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import { clientOf } from '../../../client/core/client.ts'
+import { hostOf } from '../../../client/core/host/feature-registry.ts'
+import { UNACKNOWLEDGED } from '../../../client/core/link/peer-link.ts'
 import type { Broadcasts } from '../../../client/core/room/broadcasts.ts'
 import type { RoomView } from '../../../client/core/room/room-view.ts'
 import type { Room, Waypost } from '../../../client/index.ts'
@@ -19,7 +21,7 @@ import {
 } from '../../../protocol/core/group-encryption/frames.ts'
 import { messageKey } from '../../../protocol/core/group-encryption/key-chain.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
-import { openRoom } from '../../support/clients.ts'
+import { codeOf, openClient, openRoom } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 
 let edge: LocalEdge
@@ -95,4 +97,33 @@ it('a member and the edge together cannot forge the broadcasts or the presence o
   await Promise.all(rewriting)
   adasRoom.updatePresence({ vote: 'maybe' })
   await expect.poll(() => votes).toContain('maybe')
+})
+
+it("sends nothing to a peer that has been given the recipient's former connection id", async () => {
+  const { clients, rooms } = await openRoom(edge.url, [{}, {}])
+  const [ada, eve] = clients as [Waypost, Waypost]
+  const stolen: unknown[] = []
+  rooms[1]!.channel('dm').on('message', (text) => stolen.push(text))
+  // This is the peer object that Ada's application still holds after Bob has left, and the edge has reused his connection id.
+  const to = { id: clientOf(await openClient(edge.url)).parts.identity.id, connectionId: eve.connectionId }
+  const channel = rooms[0]!.channel('dm')
+  const calls = [
+    channel.send('secret', { to }),
+    channel.request('secret', { to }),
+    hostOf(ada, 'test').send(to, utf8('secret')),
+  ]
+  expect([await Promise.all(calls.map(codeOf)), stolen]).toEqual([calls.map(() => 'peer-unreachable'), []])
+})
+
+it("accepts no reply from a peer that has been given the recipient's former connection id", async () => {
+  const [ada, bob, eve] = (await openRoom(edge.url, [{}, {}, {}])).clients as [Waypost, Waypost, Waypost]
+  bob.channel('vote').on('message', () => 'yes')
+  const { channels } = clientOf(ada)
+  const receive = channels.receive.bind(channels)
+  channels.receive = (reply) => {
+    const endpoint = { id: clientOf(eve).parts.identity.id, connectionId: bob.connectionId }
+    receive({ ...reply, endpoint, values: [reply.values[0], 'no!'], handling: UNACKNOWLEDGED })
+    receive(reply)
+  }
+  expect(await ada.channel('vote').request('Do you agree?', { to: bob.id })).toBe('yes')
 })
