@@ -51,7 +51,8 @@ export interface DocumentAccess {
   readonly former?: readonly MemberKeys[]
 }
 
-export type PublishedIdentity = Omit<MemberRecord, 'accessHash'>
+/** `signature` is the identity's signature over its sealing key. Keys that come from the roster need none. */
+export type PublishedIdentity = Omit<MemberRecord, 'accessHash'> & { readonly signature?: Uint8Array }
 
 export class Membership {
   readonly roster = new DocumentRoster()
@@ -250,9 +251,10 @@ export class Membership {
     // A new member has no access key. The hash is random, because the roster refuses one that another member already has.
     const record = before ?? { ...identity, accessHash: this.#suite.random(SIZES.hash) }
     const envelope = await keys.envelopeFor({ ...record, role }, this.#lastHash)
+    const proof = before ? NO_BYTES : (identity.signature ?? NO_BYTES)
     return this.sign(
       'add',
-      concat([Uint8Array.of(ROLES.indexOf(role)), encodeMemberRecord(record), envelope]),
+      concat([Uint8Array.of(ROLES.indexOf(role)), encodeMemberRecord(record), envelope, proof]),
     )
   }
 

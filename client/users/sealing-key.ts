@@ -1,7 +1,6 @@
 // Each enrolled identity publishes a signed sealing key in the user directory, so that others can encrypt for it while it is offline. Unlike
 // a prekey, this key is the same on all devices and never expires, so it gives no forward secrecy. Shared documents use it.
 
-import { utf8 } from '../../protocol/core/base/bytes.ts'
 import * as t from '../../protocol/core/base/codec.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -9,11 +8,9 @@ import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { isKeyOf } from '../../protocol/core/identity/keys.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
-import { PUBLISHED_KEYS, type UserRecord } from '../../protocol/users/directory.ts'
+import { PUBLISHED_KEYS, SEALING_KEY_CONTEXT, type UserRecord } from '../../protocol/users/directory.ts'
 import { type EdgeAccess, type FeatureHost, hostOf, type Identity } from '../core/index.ts'
 import { request } from './requests.ts'
-
-const CONTEXT = utf8('waypost/1 user sealing key')
 
 export type UserKeys = UserRecord & t.Infer<typeof PUBLISHED_KEYS>
 
@@ -26,7 +23,7 @@ export async function sealingKeysOf({ suite, waypost, client }: FeatureHost, ide
 export async function publishedKeys(host: FeatureHost): Promise<string> {
   const { key } = host.self
   const { publicKey: sealingKey } = await sealingKeysOf(host)
-  const signature = await key.sign(CONTEXT, sealingKey)
+  const signature = await key.sign(SEALING_KEY_CONTEXT, sealingKey)
   return toBase64url(t.encode(PUBLISHED_KEYS, { signingKey: key.publicKey, sealingKey, signature }))
 }
 
@@ -41,7 +38,10 @@ export async function fetchKeys(
     throw identityError('user-unknown', `the user '${user.userId}' has never connected to ${edge.url.origin}`)
   const keys = t.tryDecode(PUBLISHED_KEYS, fromBase64url(answer.keys) ?? NO_BYTES)
   const isOwn = keys !== undefined && (await isKeyOf(suite.hash, parsePeerId(user.id), keys.signingKey))
-  if (isOwn && (await suite.signatures.verify(keys.signingKey, CONTEXT, keys.sealingKey, keys.signature)))
+  if (
+    isOwn &&
+    (await suite.signatures.verify(keys.signingKey, SEALING_KEY_CONTEXT, keys.sealingKey, keys.signature))
+  )
     return { ...user, ...keys }
   throw new WaypostError(
     'unverified',

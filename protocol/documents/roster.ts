@@ -72,7 +72,7 @@ interface Epoch {
 export interface RosterChange {
   readonly added?: Omit<RosterSlot, 'number' | 'since' | 'until'>
   readonly ended?: readonly RosterSlot[]
-  /** For `create`, the salt of the document's id. For `join` and `replace`, the new member's signature. */
+  /** For `create`, the salt of the document's id. For `add`, `join` and `replace`, the new member's signature, which `add` may omit. */
   readonly proof?: Uint8Array
   readonly rotation?: {
     readonly previousKey: Uint8Array
@@ -252,7 +252,8 @@ export class DocumentRoster {
     if (before === signer || before?.invitation || this.slots.length >= 2 * INVITATIONS_MAX) return undefined
     if (before === undefined && this.active.length >= DOCUMENT_MEMBERS_MAX) return undefined
     const isDemoted = before !== undefined && ROLES.indexOf(added.role) < ROLES.indexOf(before.role)
-    return { added: { ...added, isAdded: true, isDemoted }, ended: before ? [before] : [] }
+    const proof = from.bytes(from.remaining > 0 ? SIZES.signature : 0)
+    return { added: { ...added, isAdded: true, isDemoted }, ended: before ? [before] : [], proof }
   }
 
   /** A member may join again to get a higher role. */

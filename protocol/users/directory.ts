@@ -4,6 +4,7 @@
 // Invariants: a user has one identity at a time, an identity belongs to one user forever, and a replaced identity never comes back.
 
 import type { Access } from '../core/access/access.ts'
+import { utf8 } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
 import { KIB } from '../core/base/units.ts'
 import { SIZES } from '../core/crypto/suite.ts'
@@ -39,6 +40,9 @@ export interface UserEntry extends UserRecord {
   /** Tokens that were issued before this time are refused. It is measured by the clock that issues the tokens. */
   readonly tokensFromMs: number
 }
+
+/** The context in which an identity signs its sealing key. */
+export const SEALING_KEY_CONTEXT = utf8('waypost/1 user sealing key')
 
 /** An identity's public keys, and its signature over the sealing key. Clients verify them, and the edge only stores them. */
 export const PUBLISHED_KEYS = t.record({

@@ -3,9 +3,10 @@
 
 import { expect, it } from 'vitest'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
-import type { EpochKeys } from '../../protocol/documents/crypto/keys.ts'
+import { type EpochKeys, memberRecord } from '../../protocol/documents/crypto/keys.ts'
 import { blobBody, encodeLogEntry, LOG_START } from '../../protocol/documents/entry.ts'
 import type { RosterSlot } from '../../protocol/documents/roster.ts'
+import { SEALING_KEY_CONTEXT } from '../../protocol/users/directory.ts'
 import { digest } from '../core/crypto/golden.ts'
 import { Members } from './members.ts'
 
@@ -29,6 +30,10 @@ const contents = {
   liveForReaders: await keys.sealLive(update, true),
 }
 await members.publish(await successor.leave())
+const { self: newcomer } = await members.open()
+const record = await memberRecord(members.suite, newcomer)
+const signature = await newcomer.key.sign(SEALING_KEY_CONTEXT, record.sealingKey)
+await members.publish(await ada.addMember({ ...record, signature }, 'read', 0))
 
 it('matches the golden bytes of the roster', () => {
   expect(
@@ -42,6 +47,7 @@ it('matches the golden bytes of the roster', () => {
       "replace 11092 cfb813c4afa1d4c7dfa4e0adf2342fd6502879d628b2a6ed44568244107f06f3 0cedc6fc2d4670f56b37e1e4dc99bb36..00000a1015171f23",
       "remove 5815 361a848dab4179ab382ed19be478e3aefa610a97e934439affbdb06a644843c8 0ced0085a7e4f922ad6be87bf13f9ee7..8da03ecf573f825e",
       "leave 3351 cd1372e85d61be46db50920f4a725ba447352366aff9663c826da94024b5f56d 0cedddd2eead2987c0aed8e02091a015..59bd354f3e1e8a01",
+      "add 11093 d2ee0998e7cf2571a2ce08c54b4003152766d14e7ff63bb9705ece0047d0e690 0ced91127651bb5e11ab6cec2a6ab510..0000060d161b2229",
     ]
   `)
 })

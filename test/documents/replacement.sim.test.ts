@@ -11,7 +11,12 @@ import {
   memberRecord,
   openEpochs,
 } from '../../protocol/documents/crypto/keys.ts'
-import { type DocumentRole, type LogEntry, parseLogEntry } from '../../protocol/documents/entry.ts'
+import {
+  type DocumentRole,
+  encodeMemberRecord,
+  type LogEntry,
+  parseLogEntry,
+} from '../../protocol/documents/entry.ts'
 import { documentFrame, RESULTS } from '../../protocol/documents/frames.ts'
 import { KEY_ENVELOPE_BYTES, REPLACEMENTS_MAX, type RosterSlot } from '../../protocol/documents/roster.ts'
 import { link, SimulatedDevice, type SimulatedTab } from './simulation/device.ts'
@@ -112,6 +117,26 @@ it('an admin whose old and new keys are both members sends no edit while the edg
   document.edge.cut()
   await document.settle([next, ada])
   expect([bodyOf(ada).toString(), bodyOf(bob).toString()]).toEqual(['a', ''])
+})
+
+it("the thief of an admin's key cannot outlast the replacement by putting its own sealing key into another member's slot", async () => {
+  const { document, roster, ada, bob } = await create('admin')
+  const cy = await document.admit('cy', 'read')
+  await document.settle([bob])
+  const [stolen, thief] = [replicaOf(bob), await newKeys(document)]
+  const { sealingKey } = await memberRecord(document.suite, thief)
+  const cysSlot = () => roster.find(cy.access.self.id) as RosterSlot
+  const record = encodeMemberRecord({ ...cysSlot(), sealingKey })
+  const body = concat([Uint8Array.of(0), record, new Uint8Array(KEY_ENVELOPE_BYTES)])
+  const entries = [await stolen.membership.sign('add', body)]
+  document.changeRoster(stolen, async () => entries.pop())
+  await document.pass(10_000)
+
+  await document.settle([await replace(document, bob), ada])
+  expect([roster.epoch, roster.members.length]).toEqual([1, 3])
+  const epochsOf = async (keys: MemberKeys) =>
+    (await openEpochs(document.suite, roster, cysSlot(), keys)).length
+  expect({ thief: await epochsOf(thief), cy: await epochsOf(cy.access.self) }).toEqual({ thief: 0, cy: 2 })
 })
 
 it('a reader who replaces its key learns no write key, and can remove nobody', async () => {

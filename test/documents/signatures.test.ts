@@ -16,12 +16,14 @@ import {
   ZERO_HASH,
 } from '../../protocol/documents/entry.ts'
 import { DocumentRoster, KEY_ENVELOPE_BYTES } from '../../protocol/documents/roster.ts'
+import { SEALING_KEY_CONTEXT } from '../../protocol/users/directory.ts'
 import { suiteOf } from '../core/crypto/suites.ts'
 
 const suite = await suiteOf('native')
 const member = async () => {
   const keys = await memberKeys(suite, suite.random(32))
-  return { ...keys, record: await memberRecord(suite, keys) }
+  const record = await memberRecord(suite, keys)
+  return { ...keys, record, proof: await keys.key.sign(SEALING_KEY_CONTEXT, record.sealingKey) }
 }
 const [ada, bob, eve] = [await member(), await member(), await member()]
 const SALT = suite.random(32)
@@ -49,13 +51,19 @@ function document(documentId = id) {
 }
 
 const creation = (record: MemberRecord, salt = SALT) => [ADMIN, encodeMemberRecord(record), salt]
-const addition = (role: Uint8Array, record: MemberRecord) => [role, encodeMemberRecord(record), ENVELOPE]
+const addition = (role: Uint8Array, record: MemberRecord, proof: Uint8Array = NO_BYTES) => [
+  role,
+  encodeMemberRecord(record),
+  ENVELOPE,
+  proof,
+]
+const invitation = (record: MemberRecord) => addition(READ, record).toSpliced(2, 0, new Uint8Array(4))
 
 /** Ada is the admin in slot 0, Bob is a writer in slot 1, and Eve is a reader in slot 2. */
 const team = document()
 await team.append(await team.sign(ada, 0, 'create', creation(ada.record)))
-await team.append(await team.sign(ada, 0, 'add', addition(WRITE, bob.record)))
-await team.append(await team.sign(ada, 0, 'add', addition(READ, eve.record)))
+await team.append(await team.sign(ada, 0, 'add', addition(WRITE, bob.record, bob.proof)))
+await team.append(await team.sign(ada, 0, 'add', addition(READ, eve.record, eve.proof)))
 const newcomer = await member()
 
 it("accepts a creation only from the peer and with the salt that the document's id names", async () => {
@@ -70,13 +78,34 @@ it("accepts a creation only from the peer and with the salt that the document's 
 
 it("accepts a change only if the roster allows it and it has its signer's signature", async () => {
   const { sign, accepts } = team
-  const added = addition(READ, newcomer.record)
-  const invited = added.toSpliced(2, 0, new Uint8Array(4))
+  const added = addition(READ, newcomer.record, newcomer.proof)
+  const invited = invitation(newcomer.record)
   expect(await accepts(await sign(bob, 1, 'leave'))).toBe(true)
   expect(await accepts(await sign(eve, 1, 'leave'))).toBe(false)
   expect(await accepts(await sign(ada, 0, 'add', added))).toBe(true)
   expect(await accepts(await sign(ada, 0, 'invite', invited))).toBe(true)
   expect(await accepts(await sign(bob, 1, 'add', added))).toBe(false)
+})
+
+it('adds an identity only with a sealing key that it has signed, or has had as a member', async () => {
+  const adds = async (record: MemberRecord, proof?: Uint8Array) =>
+    team.accepts(await team.sign(ada, 0, 'add', addition(READ, record, proof)))
+  expect(await adds(bob.record)).toBe(true)
+  expect(await adds(newcomer.record)).toBe(false)
+  for (const victim of [bob, newcomer])
+    for (const proof of [undefined, ada.proof, victim.proof])
+      expect(await adds({ ...victim.record, sealingKey: ada.record.sealingKey }, proof)).toBe(false)
+})
+
+it("does not take a cancelled invitation as evidence of an identity's sealing key", async () => {
+  const { sign, accepts, append } = document()
+  const forged = { ...bob.record, sealingKey: ada.record.sealingKey }
+  const previousKey = new Uint8Array(SIZES.nonce + SIZES.aeadKey + SIZES.tag)
+  await append(await sign(ada, 0, 'create', creation(ada.record)))
+  await append(await sign(ada, 0, 'invite', invitation(forged)))
+  await append(await sign(ada, 0, 'remove', [Uint8Array.of(0, 1, 0, 1, 0, 0), previousKey, ENVELOPE]))
+  expect(await accepts(await sign(ada, 0, 'add', addition(READ, forged)))).toBe(false)
+  expect(await accepts(await sign(ada, 0, 'add', addition(READ, bob.record, bob.proof)))).toBe(true)
 })
 
 it("needs a new key's own proof, made for this kind of entry", async () => {

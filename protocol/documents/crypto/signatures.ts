@@ -6,6 +6,7 @@ import { NO_BYTES } from '../../core/base/units.ts'
 import type { PlatformSuite } from '../../core/crypto/platform-suite.ts'
 import type { Hash, SigningKey } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'
+import { SEALING_KEY_CONTEXT } from '../../users/directory.ts'
 import {
   type EntryFields,
   type EntryKind,
@@ -105,11 +106,23 @@ export class EntrySignatures {
     if (!(await isKeyOf(hash, added.id, added.signingKey))) return undefined
     if (entry.kind === 'create')
       return equalBytes(await documentId(hash, added.id, proof), this.#id) ? change : undefined
-    if (entry.kind === 'invite' || entry.kind === 'add') return change
+    if (entry.kind === 'invite') return change
+    if (entry.kind === 'add') return (await this.#ownsSealingKey(added, proof)) ? change : undefined
     const message = proofMessage(entry, entry.body.subarray(0, -proof.length))
     return (await signatures.verify(added.signingKey, proofContext(entry.kind), message, proof))
       ? change
       : undefined
+  }
+
+  /**
+   * Resolves to true if the identity has signed this sealing key, now or for an earlier slot. Otherwise an admin could list a key of its own
+   * under another member's id, and would still get every new key after its removal. Nobody but the admin signs an invitation's keys.
+   */
+  async #ownsSealingKey({ id, signingKey, sealingKey }: MemberRecord, proof: Uint8Array): Promise<boolean> {
+    const isKnown = this.#roster.slots.some(
+      (slot) => !slot.invitation && equalBytes(slot.id, id) && equalBytes(slot.sealingKey, sealingKey),
+    )
+    return isKnown || this.#suite.signatures.verify(signingKey, SEALING_KEY_CONTEXT, sealingKey, proof)
   }
 
   #isSignedBy({ signingKey }: MemberRecord, { hash, signature }: LogEntry): Promise<boolean> {
