@@ -5,7 +5,8 @@
 // 1. A room-wide send is settled at most once. It succeeds only if the edge or a member has confirmed it, or if we are the only member of
 //    the room.
 // 2. A status never reports a message as lost while that message is still in the link's queue or on its way to the edge.
-// 3. A message is never resent to a member that joined after it was sent, and is never resent to the same member twice.
+// 3. A repair never gives a message to a member that joined after it was sent, or to the same member twice. A frame that the edge has
+//    not confirmed is repeated to the whole room, however.
 // 4. A slow member never delays messages to other members.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
