@@ -3,25 +3,15 @@
 // DOCS_BASE is the path under which the site will be hosted, such as `/waypost/`. Links to source files need the repository's address,
 // which GitHub Actions provides in GITHUB_SERVER_URL and GITHUB_REPOSITORY.
 
-import { spawn, spawnSync } from 'node:child_process'
+import { spawn } from 'node:child_process'
 import { existsSync, globSync, mkdirSync, readFileSync, rmSync, watch, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { assembleSite } from './docs/site.ts'
+import { installFolder } from './install-folder.ts'
 import { root } from './paths.ts'
 
 const TOOLS = join(root, 'docs', '.vitepress')
 const PAGES = join(TOOLS, 'pages')
-
-/** Installs the tools if they are missing or the lockfile has changed. */
-function install(): void {
-  const lock = readFileSync(join(TOOLS, 'package-lock.json'))
-  const installed = join(TOOLS, 'node_modules', '.installed-lock')
-  if (existsSync(installed) && readFileSync(installed).equals(lock)) return
-  const shell = process.platform === 'win32'
-  const { status } = spawnSync('npm', ['ci', '--ignore-scripts'], { cwd: TOOLS, stdio: 'inherit', shell })
-  if (status !== 0) throw new Error(`\`npm ci\` failed in ${TOOLS}`)
-  writeFileSync(installed, lock)
-}
 
 /** Updates VitePress's source folder, and returns whether all links are intact. Unchanged files are left alone, so that they do not reload. */
 function writePages(): boolean {
@@ -57,7 +47,7 @@ function watchSources(): void {
 const [command = 'dev', ...options] = process.argv.slice(2)
 mkdirSync(PAGES, { recursive: true })
 if (!writePages() && command === 'build') process.exit(1)
-install()
+installFolder(TOOLS)
 if (command === 'dev') watchSources()
 const vitepress = join(TOOLS, 'node_modules', 'vitepress', 'bin', 'vitepress.js')
 const child = spawn(process.execPath, [vitepress, command, '..', ...options], {

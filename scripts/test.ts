@@ -44,7 +44,7 @@ function quickTests(): readonly string[] {
   // The second segment of a path names the feature, as in client/mail/outbox.ts. Shorter paths, such as client/index.ts, are ignored.
   const code = changed.map((path) => path.split('/')).filter(([, , file]) => file !== undefined)
   const features = new Set(code.map(([, feature]) => feature))
-  return globSync('test/**/*.test.ts', { cwd: root }).filter((path) => {
+  return globSync('test/**/*.test.ts', { cwd: root, exclude: ['**/node_modules'] }).filter((path) => {
     const [, suffix] = /\.(\w+)\.test\.ts$/.exec(path) ?? []
     if (suffix === undefined) return true
     return (suffix === 'edge' || suffix === 'client') && features.has(path.split(/[\\/]/)[1])
@@ -55,7 +55,8 @@ function runTests(): boolean {
   const files = isQuick ? quickTests() : []
   // Slow tests start many pages and processes. With more workers than cores, they time out.
   const all = [`--maxWorkers=${Math.min(5, availableParallelism())}`]
-  const selection = process.argv.includes('--all') ? all : ['--tagsFilter=!slow']
+  // The recipes are left out as a project, because even skipping their tests would install their libraries.
+  const selection = process.argv.includes('--all') ? all : ['--tagsFilter=!slow', '--project=!recipes']
   const reporters = ['--reporter=dot', '--reporter=json', `--outputFile.json=${report}`]
   return run('vitest', ['run', ...files, ...selection, ...reporters])
 }

@@ -28,7 +28,7 @@ function larger(file: string, variable: 'FUZZ_TIMES' | 'CROWD' | 'KILLS'): LongR
 }
 
 function repeatProperties(times: number, firstSeed: number): LongRunResult {
-  const files = globSync('test/**/*.test.ts', { cwd: root }).filter((path) =>
+  const files = globSync('test/**/*.test.ts', { cwd: root, exclude: ['**/node_modules'] }).filter((path) =>
     /from '(fast-check|\.\/properties\.ts)'/.test(readFileSync(join(root, path), 'utf8')),
   )
   for (let seed = firstSeed; seed < firstSeed + times; seed++)

@@ -46,7 +46,8 @@ declare global {
 `
 
 const generated = Object.keys(ENTRY_POINTS).map((entryPoint) => join('docs', 'reference', fileOf(entryPoint)))
-const pages = ['README.md', ...globSync('docs/**/*.md', { cwd: root })].filter(
+// test/recipes/types.recipes.test.ts checks the recipes, whose libraries are installed separately.
+const pages = ['README.md', ...globSync('docs/**/*.md', { cwd: root, exclude: ['docs/recipes/*'] })].filter(
   (it) => !generated.includes(it),
 )
 

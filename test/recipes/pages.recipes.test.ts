@@ -1,0 +1,211 @@
+// Runs the Vue and Svelte components, and the sample pages for Automerge and TinyBase, in Chromium against a real edge.
+
+import { execFile } from 'node:child_process'
+import { promisify } from 'node:util'
+import type { Page } from 'playwright-core'
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { TestBrowser } from '../support/browser.ts'
+import { newRoom, openClient } from '../support/clients.ts'
+import { FlakyProxy } from '../support/flaky-proxy.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { buildForServer, serveRecipe } from './vite-app.ts'
+
+/** Each page defines `mountChat(roomName)`, whose result can change that prop and unmount the component. */
+const FRAMEWORKS = [
+  {
+    recipe: 'vue',
+    page: `import { createApp, h, ref } from 'vue'
+      import Chat from './Chat.vue'
+      import { client } from './use-room'
+      globalThis.client = client
+      globalThis.mountChat = (first) => {
+        const name = ref(first)
+        const app = createApp(() => h(Chat, { roomName: name.value, userName: 'Ada' }))
+        app.mount(document.body.appendChild(document.createElement('div')))
+        return { move: (next) => (name.value = next), unmount: () => app.unmount() }
+      }`,
+    server: `import { createSSRApp } from 'vue'
+      import { renderToString } from 'vue/server-renderer'
+      import Chat from './Chat.vue'
+      console.log(await renderToString(createSSRApp(Chat, { roomName: 'lobby', userName: 'Ada' })))`,
+  },
+  {
+    recipe: 'svelte',
+    page: `import { mount, unmount } from 'svelte'
+      import { SvelteMap } from 'svelte/reactivity'
+      import Chat from './Chat.svelte'
+      import { client } from './live-room.svelte'
+      globalThis.client = client
+      globalThis.mountChat = (first) => {
+        const state = new SvelteMap([['name', first]])
+        const app = mount(Chat, { target: document.body, props: { get roomName() { return state.get('name') }, userName: 'Ada' } })
+        return { move: (next) => void state.set('name', next), unmount: () => unmount(app) }
+      }`,
+    server: `import { render } from 'svelte/server'
+      import Chat from './Chat.svelte'
+      console.log(render(Chat, { props: { roomName: 'lobby', userName: 'Ada' } }).body)`,
+  },
+]
+
+let edge: LocalEdge
+let proxy: FlakyProxy
+let browser: TestBrowser
+/** Uncaught errors, and the warnings of both frameworks. */
+const problems: string[] = []
+
+beforeAll(async () => {
+  ;[edge, browser] = await Promise.all([LocalEdge.start(), TestBrowser.launch()])
+  proxy = await FlakyProxy.before(edge.port)
+})
+afterEach(async () => {
+  await browser.closePages()
+  proxy.recover()
+  expect(problems.splice(0)).toEqual([])
+})
+afterAll(() => Promise.all([browser?.close(), proxy?.close(), edge?.stop()]))
+
+async function open(url: string): Promise<Page> {
+  const page = await browser.emptyPage()
+  page.on('pageerror', (error) => problems.push(error.message))
+  page.on('console', (line) => /\[(Vue warn|svelte)\]/.test(line.text()) && problems.push(line.text()))
+  await page.addInitScript(`globalThis.edgeUrl = '${proxy.url}'`)
+  await page.clock.install()
+  await page.goto(url)
+  return page
+}
+
+const shows = (page: Page, selector: string, ...texts: unknown[]) =>
+  expect.poll(() => page.locator(selector).allTextContents()).toEqual(texts)
+const [STATUS, LOG] = ['[role=status]', '[role=log] p']
+
+async function say(page: Page, text: string): Promise<void> {
+  await page.getByLabel('Message').fill(text)
+  await page.keyboard.press('Enter')
+}
+
+async function roomOf(name: string, password?: string) {
+  const room = await (await openClient(edge.url)).join(newRoom(), { presence: { name }, password })
+  const received: unknown[] = []
+  room.channel('chat').on('message', (text) => void received.push(text))
+  const sees = (...names: string[]) =>
+    expect.poll(() => room.peers.map((peer) => peer.presence.name)).toEqual(names)
+  return { room, received, sees }
+}
+
+describe.each(FRAMEWORKS)('the $recipe component', { tags: ['slow'] }, ({ recipe, ...scripts }) => {
+  let url = ''
+  beforeAll(async () => {
+    const app = await serveRecipe(recipe, scripts.page)
+    url = app.url
+    return app.close
+  })
+
+  async function mount(room: string): Promise<Page> {
+    const page = await open(url)
+    await page.evaluate(`globalThis.chat = mountChat('${room}')`)
+    return page
+  }
+
+  it('shows peers and messages, follows its room name, and leaves with the last unmount', async () => {
+    const [bob, eve] = [await roomOf('Bob'), await roomOf('Eve')]
+    const page = await mount(bob.room.name)
+    await shows(page, 'li', 'Bob (connected)')
+    await say(page, 'Hi')
+    await shows(page, LOG, 'You: Hi')
+    await bob.room.channel('chat').send('Hello')
+    await shows(page, LOG, 'You: Hi', 'Bob: Hello')
+    bob.room.updatePresence({ name: 'Rob' })
+    await shows(page, 'li', 'Rob (connected)')
+    await shows(page, LOG, 'You: Hi', 'Bob: Hello')
+    expect(bob.received).toEqual(['Hi'])
+
+    await page.evaluate(`chat.move('${eve.room.name}')`)
+    await Promise.all([bob.sees(), eve.sees('Ada'), shows(page, LOG)])
+    await page.evaluate(`globalThis.second = mountChat('${eve.room.name}')`)
+    await shows(page, 'li', 'Eve (connected)', 'Eve (connected)')
+    await page.evaluate('chat.unmount()')
+    await eve.room.channel('chat').send('Still there?')
+    await shows(page, LOG, 'Eve: Still there?')
+    await page.evaluate('second.unmount()')
+    await eve.sees()
+  })
+
+  it('shows an outage, delivers the messages of both sides afterwards, and reports a failed one', async () => {
+    const bob = await roomOf('Bob')
+    const page = await mount(bob.room.name)
+    await Promise.all([bob.sees('Ada'), shows(page, 'li', 'Bob (connected)')])
+    proxy.refuse()
+    await shows(page, STATUS, 'reconnecting')
+    await shows(page, 'li', 'Bob (reconnecting)')
+    await say(page, 'Back soon')
+    const sending = bob.room.channel('chat').send('Ada?')
+    proxy.recover()
+    await Promise.all([sending, shows(page, STATUS, 'connected')])
+    await expect
+      .poll(async () => (await page.locator(LOG).allTextContents()).sort())
+      .toEqual(['Bob: Ada?', 'You: Back soon'])
+    expect(bob.received).toEqual(['Back soon'])
+
+    proxy.refuse()
+    await shows(page, STATUS, 'reconnecting')
+    await say(page, 'Lost')
+    await page.clock.fastForward(31_000)
+    await shows(page, `${LOG}:last-of-type`, expect.stringMatching(/^Not confirmed: Lost/))
+  })
+
+  it('keeps trying while the edge is down, but not after it has unmounted', async () => {
+    const [bob, eve] = [await roomOf('Bob'), await roomOf('Eve')]
+    proxy.refuse()
+    const page = await mount(eve.room.name)
+    await page.evaluate(`mountChat('${bob.room.name}'); client.then(() => {})`)
+    await shows(page, STATUS, 'connecting', 'connecting')
+    await page.clock.fastForward(10_000)
+    await shows(page, STATUS, expect.stringContaining('no answer'), expect.stringContaining('no answer'))
+    // The first component unmounts between two attempts, and the third one during an attempt.
+    await page.evaluate(`chat.unmount(); globalThis.third = mountChat('${eve.room.name}')`)
+    await page.evaluate('third.unmount()')
+    proxy.recover()
+    await page.clock.fastForward(2_000)
+    await Promise.all([shows(page, STATUS, 'connected'), bob.sees('Ada')])
+    expect(eve.room.peers).toEqual([])
+  })
+
+  it('shows a refusal, joins on request, and notices when its client closes', async () => {
+    const bob = await roomOf('Bob', crypto.randomUUID())
+    const page = await mount(bob.room.name)
+    await shows(page, STATUS, expect.stringContaining('password'))
+    await bob.room.close()
+    await page.getByText('Try again').click()
+    await shows(page, STATUS, 'connected')
+    await page.evaluate('client.then((waypost) => waypost.close())')
+    await shows(page, STATUS, 'closed')
+    await shows(page, 'button:disabled', 'Send')
+  })
+
+  it('renders on a server without connecting', async () => {
+    const script = `globalThis.edgeUrl = '${edge.url}'
+      globalThis.fetch = globalThis.WebSocket = function () { process.exit(1) }
+      await import('${await buildForServer(recipe, scripts.server)}')`
+    const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', script])
+    expect(stdout).toContain('>connecting<')
+  })
+})
+
+it.each(['automerge', 'tinybase'])(
+  'the %s page shares its counter, and stores it',
+  { tags: ['slow'] },
+  async (recipe) => {
+    const app = await serveRecipe(recipe, "import './main.ts'")
+    onTestFinished(app.close)
+    const ada = await open(app.url)
+    await ada.click('button')
+    const bob = await open(ada.url())
+    await shows(bob, 'button', 'Clicks: 1')
+    await Promise.all([ada.click('button'), bob.click('button')])
+    for (const page of [ada, bob]) await shows(page, 'button', 'Clicks: 3')
+    await bob.goto('about:blank')
+    await ada.reload()
+    // Automerge delays saving, so the last clicks may not have been stored yet.
+    await shows(ada, 'button', expect.stringMatching(/^Clicks: [123]$/))
+  },
+)
