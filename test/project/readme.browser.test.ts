@@ -69,6 +69,22 @@ it("the README's chat example lets two pages exchange messages", async () => {
   await logs(first, 'Ada says Hello, everyone')
 })
 
+it.each([
+  ['peerjs', 'Replace connections with a room', 'Hello', 'Welcome'],
+  ['trystero', 'Replace actions with channels', 'Ada says Hello', 'Ada says Hello'],
+  ['partykit', 'Replace broadcasts with a channel', 'Hello', 'the end'],
+])(
+  'the migration guide for %s connects two pages',
+  { tags: ['slow'] },
+  async (name, heading, toFirst, toSecond) => {
+    const code = example(`docs/coming-from/${name}.md`, heading)
+    const first = await run(await openPage(), code)
+    await logs(first, 'the end')
+    const second = await run(await openPage(), code)
+    await Promise.all([logs(first, toFirst), logs(second, toSecond)])
+  },
+)
+
 it("the files guide's example sends a file to the other page", async () => {
   const enter = `const room = await (await api.connect('${edge.url}')).join('files')\n`
   const code = enter + example('docs/guides/files.md', 'Send a file')
