@@ -134,7 +134,8 @@ describe('the Automerge adapter', { tags: ['slow'] }, () => {
     const proxy = await FlakyProxy.before(edge.port)
     onTestFinished(() => proxy.close())
     const ada = await enter(newRoom(), proxy.url)
-    const { edit, merges } = await share(ada, await enter(ada.room.name))
+    // Both use the proxy, because Ada would otherwise learn the edge's other address from Bob, and fail over to it.
+    const { edit, merges } = await share(ada, await enter(ada.room.name, proxy.url))
     proxy.refuse()
     await expect.poll(() => ada.room.state).toBe('reconnecting')
     edit()

@@ -83,8 +83,8 @@ async function say(page: Page, text: string): Promise<void> {
   await page.keyboard.press('Enter')
 }
 
-async function roomOf(name: string, password?: string) {
-  const room = await (await openClient(edge.url)).join(newRoom(), { presence: { name }, password })
+async function roomOf(name: string, password?: string, url = edge.url) {
+  const room = await (await openClient(url)).join(newRoom(), { presence: { name }, password })
   const received: unknown[] = []
   room.channel('chat').on('message', (text) => void received.push(text))
   const sees = (...names: string[]) =>
@@ -131,7 +131,8 @@ describe.each(FRAMEWORKS)('the $recipe component', { tags: ['slow'] }, ({ recipe
   })
 
   it('shows an outage, delivers the messages of both sides afterwards, and reports a failed one', async () => {
-    const bob = await roomOf('Bob')
+    // Both use the proxy, because Ada would otherwise learn the edge's other address from Bob, and fail over to it.
+    const bob = await roomOf('Bob', undefined, proxy.url)
     const page = await mount(bob.room.name)
     await Promise.all([bob.sees('Ada'), shows(page, 'li', 'Bob (connected)')])
     proxy.refuse()

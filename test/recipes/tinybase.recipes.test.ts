@@ -29,7 +29,7 @@ async function enter(name: string, pet: string, url = edge.url) {
 
 async function pair(url?: string) {
   const ada = await enter(newRoom(), 'cat', url)
-  const bob = await enter(ada.room.name, 'dog')
+  const bob = await enter(ada.room.name, 'dog', url)
   const bothHave = (...pets: string[]) => Promise.all([ada.has(...pets), bob.has(...pets)])
   await bothHave('cat', 'dog')
   return { ada, bob, bothHave }
