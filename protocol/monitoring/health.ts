@@ -97,7 +97,7 @@ export function healthOf(network: NetworkMetrics, everyMs: number, nowMs: number
       messages: countOf(mailboxSum, 'depth'),
       bytes: countOf(mailboxSum, 'bytes'),
     },
-    history: historyOf(minutes, members === 0 ? 1 : peers / members, everyMs, nowMs),
+    history: historyOf(network, members === 0 ? 1 : peers / members, everyMs, nowMs),
   }
 }
 
@@ -116,14 +116,23 @@ function trafficOf(counts: Metrics, divisor = 1) {
  * Returns a point for each minute since the first report. Rooms send their counts once per period, so traffic is a moving average over that
  * time. The stored gauges count a peer once for each of its rooms, so we estimate the number of distinct peers by multiplying that count by
  * the current `peersPerMember` ratio.
+ *
+ * Gauges are stored only together with counts, so they can be a period old. The last point uses the current gauges instead, which makes it
+ * agree with the rest of the health.
  */
-function historyOf(minutes: readonly Minute[], peersPerMember: number, everyMs: number, nowMs: number) {
+function historyOf(
+  { minutes, roomSum }: NetworkMetrics,
+  peersPerMember: number,
+  everyMs: number,
+  nowMs: number,
+) {
   const sampled = minutes.filter(({ gauges }) => gauges !== null)
   const spanMs = spanOfReportsMs(everyMs)
   const points: HistoryPoint[] = []
   for (let atMs = sampled[0]?.atMs ?? Number.POSITIVE_INFINITY; atMs <= nowMs; atMs += MINUTE_MS) {
     const isWithin = (ms: number) => (minute: Minute) => minute.atMs <= atMs && minute.atMs > atMs - ms
-    const gauges = sampled.findLast(isWithin(roomLifetimeMs(everyMs)))?.gauges ?? {}
+    const stored = sampled.findLast(isWithin(roomLifetimeMs(everyMs)))?.gauges ?? {}
+    const gauges = atMs + MINUTE_MS > nowMs ? roomSum : stored
     const counts = sumMetrics(minutes.filter(isWithin(spanMs)).map((minute) => minute.counts))
     const { size = 0, sources: rooms = 0 } = gauges
     const peers = Math.round(size * peersPerMember)

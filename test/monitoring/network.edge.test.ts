@@ -161,6 +161,15 @@ describe('hibernation, with the default reporting interval', () => {
     }
   })
 
+  it('ends the history with the current peers and links, although the room has sent no counts since its first join', async () => {
+    const network = 'charted'
+    const { say } = await pair(network)
+    say()
+    await expect.poll(() => status(network)).toMatchObject({ peers: 2, links: { direct: 1 } })
+    const { history, links } = await status(network)
+    expect(history.at(-1)).toMatchObject({ peers: 2, rooms: 1, direct: 1, medianRttMs: links.medianRttMs })
+  })
+
   it('preserves unreported links and counts across hibernation', async () => {
     const network = 'slept'
     const { a, b, first, second } = await pair(network)
