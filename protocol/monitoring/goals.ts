@@ -42,6 +42,8 @@ interface Check {
 }
 
 const percent = (share: number) => `${Number((100 * share).toFixed(3))} %`
+const inRegion = (rank: string, region = 'unknown') =>
+  region === 'unknown' ? ' among clients whose region is unknown' : ` in the ${rank} region, ${region}`
 
 const CHECKS: Readonly<Record<string, Check>> = {
   errors: {
@@ -58,9 +60,9 @@ const CHECKS: Readonly<Record<string, Check>> = {
     find: edgeLatency,
   },
   availability: {
-    goal: `${percent(GOALS.availability)} of the clients' time`,
+    goal: `at least ${percent(GOALS.availability)}`,
     advice:
-      'Clients could not reach an edge. Pass `connect()` a second edge that runs on another account or server.',
+      'To stay online during an outage, pass `connect()` a second edge that runs on another account or server.',
     find: availability,
   },
   'link latency': {
@@ -138,7 +140,7 @@ function edgeLatency(metrics: Metrics): Finding | undefined {
   const worst = slowest(metrics, 'edgeRtt', labelsOf(metrics, 'edgeRtt'))
   return (
     worst && {
-      value: `The p95 is ${worst.ms} ms in the slowest region, ${worst.label}`,
+      value: `The p95 is ${worst.ms} ms${inRegion('slowest', worst.label)}`,
       isMet: worst.ms < GOALS.edgeRttMs,
       isAlarming: worst.hasEnoughSamples && worst.ms >= THRESHOLDS.edgeRttMs,
     }
@@ -150,7 +152,7 @@ function linkLatency(metrics: Metrics): Finding | undefined {
   const worst = slowest(metrics, 'linkRtt', inside)
   return (
     worst && {
-      value: `The p95 is ${worst.ms} ms in the slowest region, ${worst.label.split('/')[0]}`,
+      value: `The p95 is ${worst.ms} ms${inRegion('slowest', worst.label.split('/')[0])}`,
       isMet: worst.ms < GOALS.linkRttMs,
       isAlarming: false,
     }
@@ -161,7 +163,7 @@ function availability(metrics: Metrics): Finding | undefined {
   const share = ratesOf(metrics).availability
   if (share === null) return undefined
   return {
-    value: `Clients could reach an edge for ${percent(share)} of their time`,
+    value: `Clients could reach an edge ${percent(share)} of the time`,
     isMet: share >= GOALS.availability,
     isAlarming: share < THRESHOLDS.availability,
   }
@@ -176,7 +178,7 @@ function loss(metrics: Metrics): Finding | undefined {
   const [worst] = regions.sort((a, b) => Number(b.isAlarming) - Number(a.isAlarming) || b.share - a.share)
   return (
     worst && {
-      value: `${percent(worst.share)} of messages were not delivered in the worst region, ${worst.region}`,
+      value: `${percent(worst.share)} of messages were not delivered${inRegion('worst', worst.region)}`,
       isMet: worst.share < GOALS.loss,
       isAlarming: worst.isAlarming,
     }
