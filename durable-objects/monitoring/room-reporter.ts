@@ -4,6 +4,7 @@
 // member's last report, and the first member's note also holds the state of the room. Other members' notes may still hold older
 // copies of the room's state, so each copy has a version.
 
+import type { Access } from '../../protocol/core/access/access.ts'
 import type { DropReason } from '../../protocol/core/base/drops.ts'
 import { toHex } from '../../protocol/core/base/encoding.ts'
 import { addMetric, type SourceState } from '../../protocol/core/edge/metrics.ts'
@@ -119,7 +120,8 @@ export class RoomReporter implements RoomObserver {
   #report(): SourceState {
     const members = [...this.#room.members()].map((member) => {
       const { address, peer, joinedAtMs } = member
-      return { address, peer, joinedAtMs, region: this.#room.regionOf(member) }
+      const { userId }: Access = JSON.parse(this.#room.leaseOf(member)?.user ?? '{}')
+      return { address, peer, joinedAtMs, userId, region: this.#room.regionOf(member) }
     })
     const report = this.#monitor.report(members, Date.now())
     this.#save()

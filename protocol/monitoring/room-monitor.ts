@@ -33,6 +33,8 @@ export const LISTED_MEMBERS_MAX = 2_000
 /** A room lists at most this many links, and the quality of fewer still, so that its report always fits into one row. */
 const LISTED_LINKS_MAX = 24_000
 const LINK_QUALITIES_MAX = 2_000
+/** The total length of the user ids in a report, as JSON. It is enough for 2,000 UUIDs. Further members are listed without their user ids. */
+const USER_IDS_LENGTH_MAX = 80_000
 /** Maximum number of disconnected peers that a room remembers. It forgets the oldest first. */
 const LOST_PEERS_MAX = 32
 /** The time that a link spent on one path is capped at a day. */
@@ -45,6 +47,7 @@ export interface MonitoredMember {
   readonly peer: Uint8Array
   readonly joinedAtMs: number
   readonly region: Region | ''
+  readonly userId?: string | undefined
 }
 
 type MemberLink = readonly [address: number, isDirect: boolean, rttMs: number | null, quality?: LinkQuality]
@@ -120,9 +123,12 @@ export class RoomMonitor {
   report(all: readonly MonitoredMember[], nowMs: number): SourceState {
     const { state } = this
     const listed = all.slice(0, LISTED_MEMBERS_MAX)
-    const members = listed.map(({ address, peer, region, joinedAtMs }) => {
+    let userIdsLength = 0
+    const members = listed.map(({ address, peer, region, joinedAtMs, userId }) => {
       const { native = null, atMs = -Infinity, isDegraded, traffic } = this.members.get(address) ?? {}
       const facts: PeerFacts = { ...(traffic && { traffic }) }
+      userIdsLength += JSON.stringify(userId ?? '').length
+      if (userId !== undefined && userIdsLength <= USER_IDS_LENGTH_MAX) facts.userId = userId
       if (nowMs - atMs < roomLifetimeMs(this.#everyMs)) facts.status = isDegraded ? 'degraded' : 'healthy'
       return [peerIdText(peer), region || 'unknown', joinedAtMs, native, facts] as const
     })

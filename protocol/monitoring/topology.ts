@@ -19,6 +19,8 @@ export type PeerStatus = (typeof PEER_STATUSES)[number]
 export interface PeerFacts {
   status?: PeerStatus
   traffic?: Metrics
+  /** The user that the peer's token names. Only administrators may see it. */
+  userId?: string
 }
 
 /** `a` and `b` are indexes of members, the lower one first. `oneSided` means that only one end has reported the link. */
@@ -70,7 +72,8 @@ function firstStatus(one: PeerStatus = 'disconnected', other: PeerStatus = 'unkn
 }
 
 /** Adds what one room knows about a peer to what the other rooms know. */
-function addFacts(peer: PeerFacts, { status, traffic }: PeerFacts = {}): void {
+function addFacts(peer: PeerFacts, { status, traffic, userId }: PeerFacts = {}): void {
+  if (userId !== undefined) peer.userId = userId
   peer.status = firstStatus(peer.status, status)
   if (traffic !== undefined) peer.traffic = addMetrics(peer.traffic ?? { ...NO_TRAFFIC }, traffic)
 }

@@ -174,3 +174,16 @@ describe('reports from a member', () => {
     expect(counts?.['delivered weur']).toBeCloseTo(0.75 * REPORT_MESSAGES_MAX)
   })
 })
+
+it('lists a UUID as the user id of every member, but bounds the size that long user ids add to a report', () => {
+  const { watch, members } = room(LISTED_MEMBERS_MAX)
+  const detailWith = (userId?: string) =>
+    watch.report(
+      members.map((each) => ({ ...each, userId })),
+      0,
+    ).detail as RoomDetail
+  const bytesWith = (userId?: string) => new TextEncoder().encode(JSON.stringify(detailWith(userId))).length
+  const userId = crypto.randomUUID()
+  expect(detailWith(userId).members.at(-1)?.[4]).toEqual({ userId })
+  expect(bytesWith('語'.repeat(160)) - bytesWith()).toBeLessThan(250_000)
+})

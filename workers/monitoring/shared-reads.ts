@@ -3,9 +3,11 @@
 // isolates of a data centre. The Cache API has no effect on workers.dev, where each isolate makes its own call.
 
 import { metricsService, type NetworkStatus } from '../../protocol/monitoring/service.ts'
-import { isViewOpen, refuseUnlessAdmin } from '../core/admin-token.ts'
+import { isAdminToken, isViewOpen, refuseUnlessAdmin } from '../core/admin-token.ts'
+import { recordAdminRequest } from '../core/audit.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { logFailure } from '../core/metrics/log.ts'
+import { bearerOf } from '../core/refusal.ts'
 import { type Loaded, SharedLoads } from '../core/shared-loads.ts'
 import { reportPeriodMs } from './isolate-report.ts'
 
@@ -17,8 +19,8 @@ export const SHARED_FOR_MS = 15_000
 /** Maximum number of responses that an isolate caches. The oldest is evicted first. */
 const ANSWERS_MAX = 64
 
-export const WHO_SEES = `Callers with the ADMIN_TOKEN see everything, and so does everybody if NETWORK_VIEW is \`open\`. Others see only totals,
-and on a closed edge nothing. A request with a wrong token is refused.`
+export const WHO_SEES = `Callers with the ADMIN_TOKEN see everything. If NETWORK_VIEW is \`open\`, others see everything except user ids.
+Otherwise they see only totals, and on a closed edge nothing, and a request with a wrong token is refused.`
 
 const answers = new SharedLoads<unknown>('the metrics service', ANSWERS_MAX)
 
@@ -27,6 +29,15 @@ export async function maySeePeers(c: EdgeContext): Promise<boolean | Response> {
   if (isViewOpen(c)) return true
   if (c.req.header('Authorization') === undefined) return false
   return (await refuseUnlessAdmin(c)) ?? true
+}
+
+/** User ids are often names or email addresses, so they need the admin token even if NETWORK_VIEW is `open`. */
+export async function maySeeUserIds(c: EdgeContext): Promise<boolean> {
+  const token = bearerOf(c.req.raw)
+  if (token === undefined || !(await isAdminToken(c, token))) return false
+  // Unless the view is open, the route's access check has recorded this use of the token.
+  if (isViewOpen(c)) await recordAdminRequest(c)
+  return true
 }
 
 /** Returns the maximum age of a cached response. The maximum is lower if the reporting period is short, as in development. */
@@ -49,15 +60,17 @@ export async function shared<T>(c: EdgeContext, key: string, load: () => Promise
 
 async function loadThroughCache(c: EdgeContext, key: string, maxAgeMs: number, load: () => Promise<unknown>) {
   const url = new URL(`/network/shared/${encodeURIComponent(key)}`, c.req.url)
+  // These answers contain user ids, so they stay out of the default cache, from which the zone also serves its visitors.
+  const cache = await caches.open('waypost-network')
   // The cache is only an optimization, so a cache error is treated as a miss.
-  const cached = await caches.default
+  const cached = await cache
     .match(url)
     .then((hit) => hit?.json() as Promise<Loaded<unknown>> | undefined)
     .catch(cacheFailure('reading the cache'))
   if (cached !== undefined && Math.abs(Date.now() - cached.atMs) < maxAgeMs) return cached
   const answer = { atMs: Date.now(), value: await load() }
   const headers = { 'Cache-Control': `max-age=${Math.ceil(maxAgeMs / 1_000)}` }
-  await caches.default.put(url, Response.json(answer, { headers })).catch(cacheFailure('writing the cache'))
+  await cache.put(url, Response.json(answer, { headers })).catch(cacheFailure('writing the cache'))
   return answer
 }
 

@@ -9,7 +9,7 @@ import { ADMIN_ERRORS } from '../core/openapi.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import { region, rttMs } from './health.ts'
-import { maySeePeers, shared, WHO_SEES } from './shared-reads.ts'
+import { maySeePeers, maySeeUserIds, shared, WHO_SEES } from './shared-reads.ts'
 
 /**
  * Maximum `limit` of a topology request. That many peers and their links take 1.2 MB of JSON. A higher limit is refused with status 400.
@@ -21,6 +21,9 @@ const linkPath = s.oneOf(['direct', 'relay'])
 const native = "True if all of the peer's cryptography uses native implementations"
 
 const peerFacts = {
+  userId: s.optional(
+    s.described('The user of the peer, on a closed edge. It requires the ADMIN_TOKEN', s.text()),
+  ),
   status: s.optional(s.oneOf(PEER_STATUSES)),
   traffic: s.optional(
     s.described(
@@ -45,6 +48,9 @@ const Topology = s.object(
     truncated: s.described('True if some peers or links were omitted', s.flag),
     restricted: s.optional(
       s.described('Set if the lists are empty because they require the ADMIN_TOKEN', s.only(true)),
+    ),
+    userIdsHidden: s.optional(
+      s.described('Set if user ids were omitted because they require the ADMIN_TOKEN', s.only(true)),
     ),
     peers: s.list(
       s.object({
@@ -137,8 +143,11 @@ async function networkTopology(c: EdgeContext): Promise<Response> {
   const limit = Number(c.req.query('limit') ?? TOPOLOGY_PEERS)
   const topology = maySee ? await sharedTopology(c, limit) : RESTRICTED
   const body: s.TypeOf<typeof Topology> = { network, atMs, ...topology }
-  return c.json(body)
+  if (body.peers.every(({ userId }) => userId === undefined) || (await maySeeUserIds(c))) return c.json(body)
+  return c.json({ ...body, userIdsHidden: true, peers: body.peers.map(withoutUserId) })
 }
+
+const withoutUserId = (peer: object) => ({ ...peer, userId: undefined })
 
 export function sharedTopology(c: EdgeContext, limit: number) {
   const network = c.get('network')
@@ -156,5 +165,5 @@ async function networkPeer(c: EdgeContext): Promise<Response> {
   if (found.status === undefined && blacklisted === null)
     return refuse(c, 404, 'no-such-peer', 'no room has reported this peer recently')
   const body: s.TypeOf<typeof Peer> = { network, id, ...found, blacklisted }
-  return c.json(body)
+  return c.json((await maySeeUserIds(c)) ? body : withoutUserId(body))
 }

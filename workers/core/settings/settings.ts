@@ -164,7 +164,7 @@ export const SETTINGS = {
 
   // Monitoring.
   NETWORK_VIEW: oneOf(
-    'Who can see the peers and metrics of a network: only holders of `ADMIN_TOKEN` (`admin`), or everyone (`open`)',
+    'Who can see the peers and metrics of a network: only holders of `ADMIN_TOKEN` (`admin`), or everyone (`open`). User ids always need the token',
     ['admin', 'open'],
     'admin',
   ),
