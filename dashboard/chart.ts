@@ -19,6 +19,8 @@ export interface ChartSpec<Point> {
   readonly max?: number
 }
 
+type Totals = Readonly<Record<string, string>>
+
 /** Describes a chart with a single line. */
 export function lineChart<Point>(
   title: string,
@@ -51,10 +53,10 @@ export class ChartPanel<Point extends { readonly atMs: number }> {
     )
   }
 
-  /** `listed` are the points to include in the table. */
-  show(points: readonly Point[], listed: readonly Point[], note: string): void {
+  /** `listed` are the points to include in the table. `totals`, keyed by chart title, are shown instead of a chart's latest value. */
+  show(points: readonly Point[], listed: readonly Point[], note: string, totals: Totals = {}): void {
     setText(this.#note, note)
-    for (const chart of this.#charts) chart.show(points)
+    for (const chart of this.#charts) chart.show(points, totals)
     const cells = (point: Point) =>
       this.#specs.flatMap(({ lines, format }) => lines.map(({ value }) => formatted(value(point), format)))
     this.#table.show(listed.map((point) => [dateTime(point.atMs), ...cells(point)]).reverse())
@@ -66,6 +68,11 @@ const formatted = (value: number | null, format: (value: number) => string) =>
 
 const HEIGHT = 116
 const DAY_SECONDS = 86_400
+/** The possible distances between time labels, in seconds. Labels show no seconds, so they would repeat if they were less than a minute apart. */
+const TIME_STEPS = [
+  ...[1, 2, 5, 10, 15, 30, 60, 180, 360, 720].map((minutes) => minutes * 60),
+  ...[1, 2, 7, 15, 30, 90, 180].map((days) => days * DAY_SECONDS),
+]
 
 const timeLabel = (at: Date, stepSeconds: number) =>
   stepSeconds < DAY_SECONDS
@@ -95,8 +102,8 @@ class Chart<Point extends { readonly atMs: number }> {
     matchMedia('(prefers-color-scheme: dark)').addEventListener('change', () => this.#restyle())
   }
 
-  show(points: readonly Point[]): void {
-    const { lines, format } = this.#spec
+  show(points: readonly Point[], totals: Totals): void {
+    const { title, lines, format } = this.#spec
     const columns = lines.map(({ value }) => points.map(value))
     this.#data = [points.map(({ atMs }) => atMs / 1_000), ...columns]
     const latest = lines.map(({ label }, index) => {
@@ -104,9 +111,9 @@ class Chart<Point extends { readonly atMs: number }> {
         columns[index]?.findLast((value) => value !== null || !this.#isSparse) ?? null,
         format,
       )
-      return lines.length > 1 ? `${text} ${label.toLowerCase()}` : text
+      return lines.length > 1 ? `${text} ${label.toLowerCase()}` : this.#isSparse ? `Latest: ${text}` : text
     })
-    setText(this.#now, latest.join(', '))
+    setText(this.#now, totals[title] ?? latest.join(', '))
     this.#plot?.setData(this.#data)
     this.#resize()
   }
@@ -139,16 +146,28 @@ class Chart<Point extends { readonly atMs: number }> {
       height: HEIGHT,
       legend: { show: false },
       cursor: { sync: { key: 'history' }, drag: { x: false, y: false }, y: false },
-      // The axis begins at zero, so that heights are proportional to values.
-      scales: { y: { range: (_, __, top) => [0, max ?? Math.max(1, top * 1.1)] } },
+      scales: {
+        // Given a single point, uPlot would make the axis years long.
+        x: {
+          range: ({ data: [times] }) => [(times[0] ?? 0) - (times.length === 1 ? 60 : 0), times.at(-1) ?? 0],
+        },
+        // The axis begins at zero, so that heights are proportional to values.
+        y: { range: (_, __, top) => [0, max ?? Math.max(1, top * 1.1)] },
+      },
       axes: [
         {
           ...axis,
-          space: 70,
+          space: 60,
+          incrs: TIME_STEPS,
           size: 26,
           values: (_, times, __, ___, step) => times.map((each) => timeLabel(new Date(each * 1_000), step)),
         },
-        { ...axis, space: 32, size: 74, values: (_, values) => values.map((each) => format(each)) },
+        {
+          ...axis,
+          space: 24,
+          size: 74,
+          values: (_, values) => values.map((each) => (Number.isInteger(each) ? format(each) : '')),
+        },
       ],
       series: [
         {},
@@ -157,8 +176,12 @@ class Chart<Point extends { readonly atMs: number }> {
           stroke: color(line.color),
           width: 1.75,
           // The second line is dashed, so that the lines can be told apart without colour.
-          ...(at > 0 ? { dash: [5, 3] } : {}),
-          points: { show: this.#isSparse, size: 3, fill: color(line.color) },
+          ...(at > 0 ? { dash: [5, 3] } : { fill: `${color(line.color)}18` }),
+          points: {
+            show: ({ data }: uPlot) => this.#isSparse || data[0].length === 1,
+            size: 4,
+            fill: color(line.color),
+          },
         })),
       ],
     }

@@ -1,5 +1,5 @@
 // The Try it page: a small chat that shows how each peer is connected. It uses only the public API, as any application would. The markup is
-// in index.html. Other applications can join the same room, so names and messages from peers are treated as untrusted.
+// in index.html. Any client of the edge can join the same room, so names and messages from peers are treated as untrusted.
 
 import { connect, type HandleState, type Peer, type Room, type Status } from '../../client/index.ts'
 import { announce, find, make, onSubmit, setChildren, setPill, setText, type Tone } from '../dom.ts'
@@ -10,6 +10,8 @@ import { sanitize } from '../untrusted-text.ts'
 
 /** The edge that serves this page. It may be mounted below a path. */
 const EDGE = new URL('.', location.href).href.replace(/\/$/, '')
+/** Keeps test rooms apart from the application's rooms. A separate network would not do, because most edges allow only the default one. */
+const ROOM_PREFIX = 'waypost-dashboard/'
 /** The peer list is polled, because round-trip times change without an event. */
 const REFRESH_MS = 1_000
 const PEERS_SHOWN_MAX = 50
@@ -60,7 +62,7 @@ export function open(): Page {
       roomName = next
       setText(element('room-name'), sanitize(roomName, 48))
       setText(element('snippet-edge'), EDGE)
-      setText(element('snippet-room'), JSON.stringify(roomName))
+      setText(element('snippet-room'), JSON.stringify(ROOM_PREFIX + roomName))
       element('another-tab').setAttribute('href', addressOf('try', roomName))
       void join()
     },
@@ -77,7 +79,10 @@ async function join(): Promise<void> {
   try {
     const waypost = await connect(EDGE, { relayOnly: input('relay-only').checked, signal })
     signal.addEventListener('abort', () => void waypost.close())
-    const joined = await waypost.join(roomName, { presence: { name: input('name').value }, signal })
+    const joined = await waypost.join(ROOM_PREFIX + roomName, {
+      presence: { name: input('name').value },
+      signal,
+    })
     room = joined
     publishName() // The name may have changed while we were joining.
     const refresh = () => showPeers(joined.peers, waypost.status().links)

@@ -59,12 +59,13 @@ export class GraphPanel {
   show(result: Result<Topology>): void {
     if ('failure' in result)
       return setText(this.#problem, `Could not load the topology. ${result.failure.message}`)
-    const { peers, rooms, links, truncated, restricted } = result.value
+    const { peers, rooms, links, truncated, restricted, userIdsHidden } = result.value
     setText(this.#problem, truncated ? 'The network is too large to show completely. This is a sample.' : '')
     setText(this.#empty, restricted ? RESTRICTED : NO_PEERS)
     this.#empty.hidden = peers.length > 0
     const summary = `${plural(peers.length, 'peer')} in ${plural(rooms.length, 'room')}, ${plural(links.length, 'link')}`
     setText(this.#summary, restricted ? '' : `${summary}: ${describePaths(links)}.`)
+    if (userIdsHidden) this.#summary.append(' ', make('a', { href: '#admin' }, 'Sign in to see user IDs'))
     this.#showLegend(result.value)
     for (const part of [this.#view, this.#list, this.#details]) part.show(result.value)
   }
@@ -82,7 +83,7 @@ export class GraphPanel {
       const item = this.#legend.children[at] ?? this.#legend.appendChild(this.#legendItem())
       const label = item.firstElementChild as HTMLElement
       label.dataset.region = region
-      setText(label, `${regionName(region)} ${count(length)}`)
+      setText(label, `${regionName(region)} (${count(length)})`)
     }
     while (this.#legend.childElementCount > present.length) this.#legend.lastElementChild?.remove()
   }

@@ -31,8 +31,12 @@ class StatusPanel {
   readonly #reasons = make('ul', { class: 'reasons' })
   readonly #tiles = make('dl', { class: 'tiles' })
   readonly element = panel(
-    { id: 'status', title: 'Status', class: 'status-panel', beside: [this.#pill, this.#freshness] },
-    this.#reasons,
+    {
+      id: 'status',
+      title: 'Status',
+      class: 'status-panel',
+      beside: [this.#pill, this.#reasons, this.#freshness],
+    },
     this.#tiles,
   )
   #last: { readonly status: HealthStatus; readonly atMs: number } | undefined
@@ -85,10 +89,14 @@ function tilesOf({ peers, peerStatus, rooms, meshes, links, traffic, dht }: Netw
   return [
     tile('Peers', count(peers), `in ${plural(rooms, 'room')}`),
     tile('Healthy peers', count(peerStatus.healthy), unwell),
-    tile('In topic meshes', count(meshes.members), `in ${plural(meshes.groups, 'group')}`),
+    tile('Topic mesh peers', count(meshes.members), `in ${plural(meshes.groups, 'group')}`),
     tile('Direct links', direct, `${count(links.direct)} of ${count(all)}`),
     tile('Median latency', latency(links.medianRttMs), `p95 ${latency(links.p95RttMs)}`),
-    tile('Messages', count(traffic.messages), `${bytes(traffic.bytes)} in ${duration(traffic.windowMs)}`),
+    tile(
+      'Relayed messages',
+      count(traffic.messages),
+      `${bytes(traffic.bytes)} in ${duration(traffic.windowMs)}`,
+    ),
     tile('Delivered', delivered, `${count(traffic.refused)} refused, ${count(traffic.dropped)} dropped`),
     tile(
       'DHT records',
@@ -130,7 +138,13 @@ class QueuePanel {
     const { mailboxes, priorities, total } = result.value
     const where = `in ${count(mailboxes)} ${mailboxes === 1 ? 'mailbox' : 'mailboxes'}`
     const oldest = total.oldestAgeMsMax ? ` None is older than ${duration(total.oldestAgeMsMax)}.` : ''
-    setText(this.#note, `${count(total.depth)} ${where}, ${bytes(total.bytes)}.${oldest}`)
+    setText(
+      this.#note,
+      total.depth === 0
+        ? 'No mail is waiting.'
+        : `${plural(total.depth, 'message')} (${bytes(total.bytes)}) ${where}.${oldest}`,
+    )
+    this.#bars.hidden = total.depth === 0
     showBars(
       this.#bars,
       PRIORITIES.map((key) => ({ key, name: PRIORITY_NAMES[key], value: priorities[key].depth })),
@@ -185,7 +199,10 @@ const FULL_REFRESH_POLLS = 4
 const PEERS_MAX = 2_000
 const TABLE_ROWS = 12
 
-const perSecond = (value: number) => `${rounded(value)}/s`
+const MESSAGES = 'Relayed messages per minute'
+const DATA = 'Relayed data per minute'
+const REFUSED = 'Refusals per minute'
+
 const directPercent = ({ direct, relay }: HistoryPoint) =>
   direct + relay === 0 ? null : (100 * direct) / (direct + relay)
 
@@ -199,13 +216,13 @@ const CHARTS: readonly ChartSpec<HistoryPoint>[] = [
       { label: 'Rooms', color: 'relay', value: ({ rooms }) => rooms },
     ],
   },
-  lineChart('Messages', perSecond, ({ messages }) => messages / 60),
+  lineChart(MESSAGES, count, ({ messages }) => messages),
   lineChart(
-    'Throughput',
-    (value) => `${bytes(value)}/s`,
-    (point) => point.bytes / 60,
+    DATA,
+    (size) => `${rounded(size)} KiB`,
+    (point) => point.bytes / 1_024,
   ),
-  lineChart('Refusals', perSecond, ({ refused }) => refused / 60, 'bad'),
+  lineChart(REFUSED, count, ({ refused }) => refused, 'bad'),
   lineChart('Median latency', latency, ({ medianRttMs }) => medianRttMs),
   { ...lineChart('Direct links', (value) => `${Math.round(value)} %`, directPercent, 'good'), max: 100 },
 ]
@@ -296,13 +313,18 @@ class NetworkView {
 
   #showHealth(health: NetworkHealth, everyMs: number): void {
     const { history, refusals, traffic } = health
-    const [firstMs = 0, lastMs = 0] = [history[0]?.atMs, history.at(-1)?.atMs]
     const note =
-      firstMs === lastMs
+      history.length === 0
         ? 'No history yet. It is recorded while the network has peers.'
-        : `The last ${duration(lastMs - firstMs)}, until ${clock(lastMs)}.`
+        : 'One point per minute. The last point is incomplete.'
     this.#status.show(health, everyMs)
-    this.#charts.show(history, history.slice(-TABLE_ROWS), note)
+    // The current minute has only a part of its traffic, so these charts are headed by the same totals as the Status panel shows.
+    const period = `in the last ${duration(traffic.windowMs)}`
+    this.#charts.show(history, history.slice(-TABLE_ROWS), note, {
+      [MESSAGES]: `${count(traffic.messages)} ${period}`,
+      [DATA]: `${bytes(traffic.bytes)} ${period}`,
+      [REFUSED]: `${count(traffic.refused)} ${period}`,
+    })
     this.#refusals.show(refusals, traffic.windowMs)
   }
 }

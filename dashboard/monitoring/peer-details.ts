@@ -1,5 +1,6 @@
 // Shows the details of the selected peer, and lets an administrator add it to the blacklist or remove it.
 
+import { USER_BYTES_MAX } from '../../protocol/core/access/access.ts'
 import { banPeer, durationSelect, unbanPeer } from '../admin/blacklist/requests.ts'
 import { announce, confirmButton, make, setChildren, setText } from '../dom.ts'
 import { adminToken } from '../edge/admin-token.ts'
@@ -18,6 +19,7 @@ import {
 } from '../format.ts'
 import { regionName } from '../regions.ts'
 import { sanitize } from '../untrusted-text.ts'
+import { peerLabel, roomLabel } from './labels.ts'
 import type { PeerInfo, Topology, TopologyLink } from './responses.ts'
 
 const LINKS_SHOWN_MAX = 12
@@ -34,7 +36,7 @@ export class PeerDetails {
   readonly element = make(
     'div',
     { class: 'details', role: 'region', tabindex: '0', 'aria-labelledby': 'details-title' },
-    ...[this.#title, this.#note, this.#facts, this.#links, this.#status, this.#controls],
+    ...[this.#title, this.#note, this.#facts, this.#status, this.#controls, this.#links],
   )
   readonly #network: string
   #topology: Topology | undefined
@@ -73,16 +75,15 @@ export class PeerDetails {
     const { delivered, received, sentBytes, receivedBytes } = peer.traffic ?? {}
     const traffic = (messages = 0, size = 0) => `${plural(messages, 'message')}, ${bytes(size)}`
     setChildren(this.#facts, [
-      fact('ID', peer.id),
+      ...(peer.userId ? [fact('User', sanitize(peer.userId, USER_BYTES_MAX))] : []),
+      fact('Peer ID', peer.id),
       fact('Status', peer.status ?? 'unknown'),
       ...(peer.traffic ? [fact('Sent', traffic(delivered, sentBytes))] : []),
       ...(peer.traffic ? [fact('Received', traffic(received, receivedBytes))] : []),
       fact('Region', regionName(peer.region)),
       fact(
         'Rooms',
-        rooms
-          .map(({ name, members }) => `“${sanitize(name, ROOM_CHARS_MAX)}” (${count(members)})`)
-          .join(', '),
+        rooms.map(({ name, members }) => `${roomLabel(name, ROOM_CHARS_MAX)} (${count(members)})`).join(', '),
       ),
       fact('Links', describePaths(links)),
       fact('Online for', duration(topology.atMs - peer.sinceMs)),
@@ -90,7 +91,7 @@ export class PeerDetails {
     const fastestFirst = links.toSorted((one, other) => (one.rttMs ?? Infinity) - (other.rttMs ?? Infinity))
     const lines = fastestFirst
       .slice(0, LINKS_SHOWN_MAX)
-      .map((link) => describeLink(topology.peers[link.a === index ? link.b : link.a]?.id ?? '', link))
+      .map((link) => describeLink(peerLabel(topology.peers[link.a === index ? link.b : link.a]), link))
     if (links.length > LINKS_SHOWN_MAX) lines.push(`and ${count(links.length - LINKS_SHOWN_MAX)} more`)
     setChildren(
       this.#links,
@@ -124,7 +125,7 @@ export class PeerDetails {
         finish,
       )
     this.#controls.replaceChildren(
-      ...(isBanned ? [] : [make('label', { for: select.id }, 'Duration'), select]),
+      ...(isBanned ? [] : [make('label', { for: select.id, class: 'unseen' }, 'Duration'), select]),
       confirmButton(isBanned ? 'Remove from blacklist' : 'Add to blacklist', shortId(id), change),
       problem,
     )
@@ -133,7 +134,7 @@ export class PeerDetails {
 
 /** Leaves out what has not been measured. Lines can break only between the measurements. */
 function describeLink(peer: string, link: TopologyLink): string {
-  const parts = [shortId(peer), link.path, latency(link.rttMs)]
+  const parts = [peer, link.path, latency(link.rttMs)]
   if (link.jitterMs !== undefined) parts.push(`jitter ${latency(link.jitterMs)}`)
   if (link.loss !== undefined) parts.push(`loss ${percent(link.loss)}`)
   if (link.reliability !== undefined) parts.push(`reliability ${percent(link.reliability)}`)
@@ -141,9 +142,15 @@ function describeLink(peer: string, link: TopologyLink): string {
   return parts.map((part) => part.replaceAll(' ', '\u00a0')).join(' · ')
 }
 
+/** Like the Status panel, this counts a link as direct or relayed only once both ends have reported it. */
 export function describePaths(links: readonly TopologyLink[]): string {
-  const direct = links.filter(({ path }) => path === 'direct').length
-  return `${count(direct)} direct, ${count(links.length - direct)} relayed`
+  const {
+    direct = [],
+    relay = [],
+    oneSided,
+  } = Object.groupBy(links, (link) => (link.oneSided ? 'oneSided' : link.path))
+  const rest = oneSided ? `, ${count(oneSided.length)} reported by only one end` : ''
+  return `${count(direct.length)} direct, ${count(relay.length)} relayed${rest}`
 }
 
 function describeListing({ seenAtMs, blacklisted }: PeerInfo): string {

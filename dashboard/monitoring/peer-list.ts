@@ -1,9 +1,9 @@
 // A searchable list of the graph's peers, which also makes them accessible by keyboard and screen reader.
 
 import { button, make, setChildren, setText, VERBATIM } from '../dom.ts'
-import { count, plural, shortId } from '../format.ts'
+import { count, plural } from '../format.ts'
 import { regionName } from '../regions.ts'
-import { sanitize } from '../untrusted-text.ts'
+import { peerLabel, roomLabel } from './labels.ts'
 import type { Topology, TopologyPeer } from './responses.ts'
 
 type OnPeer = (peer: string | undefined) => void
@@ -16,7 +16,7 @@ export class PeerList {
     id: 'peer-search',
     type: 'search',
     ...VERBATIM,
-    placeholder: 'ID, region or room',
+    placeholder: 'Find a user, peer or room',
   })
   readonly #list = make('ul', {
     class: 'peer-options',
@@ -30,7 +30,7 @@ export class PeerList {
     'div',
     { class: 'peer-finder' },
     ...[
-      make('label', { for: 'peer-search' }, 'Find a peer'),
+      make('label', { for: 'peer-search', class: 'unseen' }, 'Find a peer'),
       this.#search,
       this.#note,
       this.#list,
@@ -73,9 +73,13 @@ export class PeerList {
     const { peers } = this.#topology
     const query = this.#search.value.trim().toLowerCase()
     const matches = (peer: TopologyPeer) =>
-      [peer.id, peer.region, regionName(peer.region), ...this.#roomsOf(peer)].some((text) =>
-        text.toLowerCase().includes(query),
-      )
+      [
+        peer.id,
+        peer.userId ?? '',
+        peer.region,
+        regionName(peer.region),
+        ...this.#roomsOf(peer).flatMap((name) => [name, roomLabel(name, ROOM_CHARS_MAX)]),
+      ].some((text) => text.toLowerCase().includes(query))
     this.#shownMax = shownMax
     this.#found = peers.filter(matches)
     const shown = this.#found.slice(0, shownMax)
@@ -99,7 +103,8 @@ export class PeerList {
   }
 
   #option(peer: TopologyPeer, index: number): HTMLElement {
-    const rooms = this.#roomsOf(peer).map((name) => sanitize(name, ROOM_CHARS_MAX))
+    const rooms = this.#roomsOf(peer).map((name) => roomLabel(name, ROOM_CHARS_MAX))
+    const region = peer.region === 'unknown' ? '' : `${regionName(peer.region)} · `
     return make(
       'li',
       {
@@ -108,8 +113,8 @@ export class PeerList {
         'data-id': peer.id,
         'aria-selected': `${peer.id === this.#selected}`,
       },
-      make('span', { class: 'id' }, shortId(peer.id)),
-      make('bdi', { class: 'where' }, `${regionName(peer.region)} · ${rooms.join(', ')}`),
+      make('bdi', { class: 'id' }, peerLabel(peer)),
+      make('bdi', { class: 'where' }, region + rooms.join(', ')),
     )
   }
 

@@ -8,8 +8,12 @@ export type { HealthStatus, HistoryPoint, QueueStats } from '../../protocol/moni
 export type { DeploymentView } from '../../protocol/monitoring/view.ts'
 
 export type NetworkHealth = Health & { readonly refreshMs: number }
-/** `restricted` is set if the edge withheld the peers because the request had no admin token. */
-export type Topology = Graph & { readonly atMs: number; readonly restricted?: true }
+/** The flags are set if the edge withheld the peers, or their user ids, because the request had no admin token. */
+export type Topology = Graph & {
+  readonly atMs: number
+  readonly restricted?: true
+  readonly userIdsHidden?: true
+}
 export type TopologyPeer = Graph['peers'][number]
 export type TopologyLink = Graph['links'][number]
 export type PeerInfo = { readonly seenAtMs: number | null; readonly blacklisted: Listing | null }

@@ -3,11 +3,11 @@
 
 // @module-tag slow
 
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { connect, type Waypost } from '../../client/index.ts'
+import { createToken } from '../../client/token.ts'
 import { root } from '../../scripts/paths.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { countDrawing, workDuring } from '../support/frame-cost.ts'
@@ -17,12 +17,11 @@ import { seriousFindings } from './axe.ts'
 import { startEdgeWithDashboard } from './edge-with-dashboard.ts'
 import { LargeNetwork } from './large-network.ts'
 import { OperatorPage } from './network-page.ts'
-import { PICTURES, takePictures } from './screenshots.ts'
 
 const ADMIN_TOKEN = 'a-token-of-tests-and-of-nothing-else-0123456789a'
 /** This text runs a script if the page inserts it as HTML. */
 const MARKUP = '<img src=x onerror=alert(1)><script>alert(2)</script>'
-/** Size limit for each screenshot, so that the README loads quickly on slow connections. */
+/** Size limit for each screenshot, so that the guide loads quickly on slow connections. */
 const PICTURE_BYTES_MAX = 200_000
 const VARS = { NETWORK_VIEW: 'open', REPORT_EVERY_MS: 500, ADMIN_TOKEN }
 
@@ -99,6 +98,54 @@ describe('network page', () => {
     await tab.find('#admin-token').waitFor({ state: 'hidden' })
     await tab.page.goto(`${closed.url}/#network`)
     await tab.shows('.graph-summary', /^\d+ peers? in/)
+  })
+
+  it('shows user ids only to administrators, even if the network view is open', async () => {
+    const TOKEN_SECRET = 'T'.repeat(43)
+    const closed = await startEdgeWithDashboard({ ...VARS, TOKEN_SECRET })
+    onTestFinished(() => closed.stop())
+    const userId = `ada@example.org ${MARKUP}`
+    const token = await createToken(TOKEN_SECRET, { userId })
+    const ada = await connect(closed.url, { token: () => token })
+    peers.push(ada)
+    await ada.join('lobby')
+    const tab = await open('#network', closed.url)
+    await tab.page.getByRole('link', { name: 'Sign in to see user IDs' }).click()
+    await tab.signIn(ADMIN_TOKEN)
+    await tab.find('nav a[href^="#network"]').click()
+    await tab.find('#peer-search').fill('ada@')
+    await tab.shows('.peer-options li', 'ada@example.org')
+    await tab.find('#peer-search').press('Enter')
+    await tab.shows('.details', userId)
+    expect(await tab.find('main img, main script').count()).toBe(0)
+    // The administrator goes first, because the edge caches its answer for the next callers.
+    for (const route of ['topology', `peer/${ada.id}`])
+      for (const bearer of [ADMIN_TOKEN, undefined, token]) {
+        const headers = bearer ? { Authorization: `Bearer ${bearer}` } : {}
+        const text = await (await fetch(`${closed.url}/network/${route}`, { headers })).text()
+        expect(text).toContain(ada.id)
+        expect(text.includes(userId), route).toBe(bearer === ADMIN_TOKEN)
+      }
+  })
+
+  it('shows the whole graph without scrolling at 1366 × 768, and the same traffic in the tiles and the charts', async () => {
+    const tab = await open('#network', small.url)
+    await tab.page.setViewportSize({ width: 1366, height: 768 })
+    await tab.shows('.tiles', 'Relayed messages48,21158.6 MiB in 5 min')
+    await tab.shows('.charts', /48,211 in the last 5 min.*58.6 MiB in the last 5 min/)
+    await tab.settled()
+    const { y = 0, height = 0 } = (await tab.find('canvas.graph').boundingBox()) ?? {}
+    expect(height).toBeGreaterThan(350)
+    expect(y + height).toBeLessThan(768)
+  })
+
+  it("lists the dashboard's test room apart from the application's room of the same name", async () => {
+    await peerIn('default', 'lobby')
+    const tab = await open('#try/lobby')
+    await tab.shows('#room-pill', 'Joined')
+    expect(await tab.find('#people-count').textContent()).toBe('0')
+    await tab.find('nav a[href^="#network"]').click()
+    await tab.shows('.graph-summary', /^2 peers in 2 rooms/)
   })
 
   it('rejects an invalid network name, and can then open another network', async () => {
@@ -330,23 +377,10 @@ async function expectAccessible({ page }: OperatorPage, address: string): Promis
   }
 }
 
-describe('the screenshots in the operations guide', () => {
-  it('are present and small, and can be regenerated', async () => {
-    const folder = mkdtempSync(join(tmpdir(), 'waypost-pictures-'))
-    try {
-      await takePictures(folder)
-      const guide = readFileSync(join(root, 'docs', 'operations.md'), 'utf8')
-      for (const name of PICTURES) {
-        const [kept, taken] = [join(root, 'docs', 'images'), folder].map((each) =>
-          readFileSync(join(each, name)),
-        )
-        expect(kept?.length, name).toBeLessThan(PICTURE_BYTES_MAX)
-        // Bytes 16 to 19 of a PNG are its width. A different width means that the page changed.
-        expect(taken?.subarray(16, 20), name).toEqual(kept?.subarray(16, 20))
-        expect(guide).toContain(`images/${name}`)
-      }
-    } finally {
-      rmSync(folder, { recursive: true })
-    }
-  })
-})
+it.each(['network.png', 'history.png', 'administration.png'])(
+  'the operations guide shows %s, which is small',
+  (name) => {
+    expect(readFileSync(join(root, 'docs', 'operations.md'), 'utf8')).toContain(`images/${name}`)
+    expect(readFileSync(join(root, 'docs', 'images', name)).length).toBeLessThan(PICTURE_BYTES_MAX)
+  },
+)

@@ -2,9 +2,8 @@
 // a thousand peers with six thousand links can be drawn within one animation frame.
 
 import { polygonHull } from 'd3-polygon'
-import { shortId } from '../../format.ts'
 import { REGION_ORDER } from '../../regions.ts'
-import { sanitize } from '../../untrusted-text.ts'
+import { peerLabel, roomLabel } from '../labels.ts'
 import type { Topology, TopologyLink } from '../responses.ts'
 
 export type Palette = ReturnType<typeof paletteOf>
@@ -87,7 +86,7 @@ const CIRCLE = Array.from({ length: 16 }, (_, at) => {
 const LINES_AT_ONCE = 128
 /** The opacity of links that are not highlighted. */
 const FADED = 0.3
-const LABELS_MAX = 60
+const LABELS_MAX = 100
 const LABEL_SCALE_MIN = 1.6
 const ROOM_LABEL_CHARS = 28
 /** About half the width of a character, in pixels. */
@@ -118,13 +117,13 @@ export function hullsOf({ peers, rooms }: Topology, positions: Float32Array): Hu
     for (const room of peer.rooms) members[room]?.push(pointOf(positions, at))
   const hulls = members.flatMap((points, at) => {
     if (points.length === 0) return []
-    const xs = points.map(([x]) => x)
+    const [x, top] = points.reduce((highest, point) => (point[1] < highest[1] ? point : highest))
     return [
       {
-        label: sanitize(rooms[at]?.name ?? '', ROOM_LABEL_CHARS),
+        label: roomLabel(rooms[at]?.name ?? '', ROOM_LABEL_CHARS),
         points: padded(polygonHull(points) ?? points),
-        x: xs.reduce((sum, x) => sum + x, 0) / xs.length,
-        top: points.reduce((top, [, y]) => Math.min(top, y), Number.POSITIVE_INFINITY),
+        x,
+        top,
         members: points.length,
       },
     ]
@@ -218,7 +217,7 @@ function drawPeers(
   for (const [region, peers] of regions) {
     const isHighlighted =
       emphasis.region === undefined ? emphasis.peer === undefined : emphasis.region === region
-    context.globalAlpha = isHighlighted ? 1 : 0.35
+    context.globalAlpha = isHighlighted ? 1 : 0.5
     context.fillStyle = palette.region(region)
     context.beginPath()
     for (const peer of peers) {
@@ -278,36 +277,31 @@ function drawLabels(
   context.lineJoin = 'round'
   context.lineWidth = 3
   context.strokeStyle = palette.background
-  const write = (text: string, x: number, y: number, color: string) => {
+  const written: (readonly [x: number, y: number, halfWidth: number])[] = []
+  const write = (text: string, [graphX, graphY]: [number, number], below: number, color: string) => {
+    const [x, y] = [graphX * view.scale + view.x, graphY * view.scale + view.y + below]
+    const isOnScreen = x > -40 && y > -20 && x < view.width + 40 && y < view.height + 20
+    if (!isOnScreen || written.length >= LABELS_MAX) return
+    const half = text.length * LABEL_CHAR_HALF
+    const isCovered = written.some(
+      ([otherX, otherY, otherHalf]) => Math.abs(otherX - x) < half + otherHalf && Math.abs(otherY - y) < 15,
+    )
+    if (isCovered) return // An overlapping label is hidden until the user zooms in.
+    written.push([x, y, half])
     context.strokeText(text, x, y)
     context.fillStyle = color
     context.fillText(text, x, y)
   }
-  const onScreen = (x: number, y: number) => x > -40 && y > -20 && x < view.width + 40 && y < view.height + 20
-  const written: (readonly [x: number, y: number, halfWidth: number])[] = []
-  for (const { label, x, top } of hulls) {
-    const [middle, high] = [x * view.scale + view.x, (top - HULL_PADDING) * view.scale + view.y - 6]
-    if (label === '' || !onScreen(middle, high) || written.length > LABELS_MAX) continue
-    const half = label.length * LABEL_CHAR_HALF
-    const covered = written.some(
-      ([otherX, otherY, otherHalf]) =>
-        Math.abs(otherX - middle) < half + otherHalf && Math.abs(otherY - high) < 15,
+  const writePeer = (at: number) =>
+    write(
+      peerLabel(topology.peers[at]),
+      pointOf(positions, at),
+      radiusAt(view.scale) * view.scale + 18,
+      palette.ink,
     )
-    if (covered) continue // An overlapping label is hidden until the user zooms in.
-    written.push([middle, high, half])
-    write(label, middle, high, palette.muted)
-  }
-  const named = (at: number) => {
-    const [graphX, graphY] = pointOf(positions, at)
-    const [x, y] = [graphX * view.scale + view.x, graphY * view.scale + view.y]
-    if (!onScreen(x, y)) return false
-    write(shortId(topology.peers[at]?.id ?? ''), x, y + radiusAt(view.scale) * view.scale + 14, palette.ink)
-    return true
-  }
-  if (view.scale >= LABEL_SCALE_MIN)
-    for (let at = 0, drawn = 0; at < topology.peers.length && drawn < LABELS_MAX; at++)
-      if (at !== emphasis.peer && named(at)) drawn++
-  if (emphasis.peer !== undefined) named(emphasis.peer)
+  if (emphasis.peer !== undefined) writePeer(emphasis.peer)
+  for (const { label, x, top } of hulls) write(label, [x, top - HULL_PADDING], -6, palette.muted)
+  if (view.scale >= LABEL_SCALE_MIN) for (const at of topology.peers.keys()) writePeer(at)
 }
 
 /** Returns a radius in graph units that keeps a peer clickable at every zoom level. */

@@ -21,7 +21,7 @@ type OnSelect = (peer: string | undefined) => void
 
 const SCALE_MIN = 0.05
 const SCALE_MAX = 8
-const FIT_MARGIN = 44
+const FIT_MARGIN = 52
 const FIT_SCALE_MAX = 1.6
 const HIT_PIXELS = 12
 const KEY_STEP = 60
@@ -88,6 +88,7 @@ export class GraphView {
       rooms: peers.map((peer) => peer.rooms),
       roomIds: rooms.map(({ name }) => name),
       links: Uint32Array.from(links.flatMap(({ a, b }) => [a, b])),
+      stretch: Math.max(1, this.canvas.clientWidth / this.canvas.clientHeight || 1),
       skipAnimation: this.#reducedMotion.matches,
     }
     this.#worker.postMessage(task)

@@ -22,6 +22,8 @@ export interface LayoutTask {
   readonly roomIds: readonly string[]
   /** A flat list of pairs of peer indexes. */
   readonly links: Uint32Array
+  /** The factor by which the layout is widened, so that it fills a wide canvas. */
+  readonly stretch: number
   /** Skips the animation, and sends only the final positions. */
   readonly skipAnimation: boolean
 }
@@ -52,6 +54,7 @@ const WARM = 0.35
 const COLD = 0.012
 
 let task = 0
+let stretch = 1
 let peers: Body[] = []
 let known = new Map<string, Body>()
 
@@ -61,6 +64,7 @@ self.addEventListener('message', ({ data }: MessageEvent<LayoutTask>) => begin(d
 
 function begin(graph: LayoutTask): void {
   task++
+  stretch = graph.stretch
   clearTimeout(running)
   const isNew = known.size === 0
   const rooms = graph.roomIds.map((id) => bodyOf(`room ${id}`, true))
@@ -107,6 +111,8 @@ function pullsOf(graph: LayoutTask, rooms: readonly Body[]): Pull[] {
 
 function forcesOn(bodies: Body[], pulls: Pull[]): Simulation<Body, Pull> {
   const link = forceLink<Body, Pull>(pulls).distance(({ ofRoom }) => (ofRoom ? ROOM_RADIUS : LINK_LENGTH))
+  // A small network has space to spare, so its peers stay further apart.
+  const spacing = peers.length <= 50 ? 22 : 8
   const byCount = link.strength()
   link.strength((pull, at, all) => (pull.ofRoom ? 0.25 : 0.35 * byCount(pull, at, all)))
   return forceSimulation(bodies)
@@ -118,9 +124,9 @@ function forcesOn(bodies: Body[], pulls: Pull[]): Simulation<Body, Pull> {
         .distanceMax(700)
         .theta(1),
     )
-    .force('apart', forceCollide<Body>(({ isRoom }) => (isRoom ? 2 : 8)).iterations(1))
-    .force('x', forceX<Body>(0).strength(0.022))
-    .force('y', forceY<Body>(0).strength(0.06)) // Screens are wider than they are high.
+    .force('apart', forceCollide<Body>(({ isRoom }) => (isRoom ? 2 : spacing)).iterations(1))
+    .force('x', forceX<Body>(0).strength(0.04))
+    .force('y', forceY<Body>(0).strength(0.04))
     .alphaMin(COLD)
     .alphaDecay(0.03)
     .stop()
@@ -139,7 +145,7 @@ function step(forces: Simulation<Body, Pull>): void {
 function postPositions(settled: boolean): void {
   const positions = new Float32Array(peers.length * 2)
   for (const [at, { x = 0, y = 0 }] of peers.entries()) {
-    positions[at * 2] = x
+    positions[at * 2] = x * stretch
     positions[at * 2 + 1] = y
   }
   const update: LayoutUpdate = { task, positions, settled }
