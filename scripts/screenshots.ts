@@ -1,9 +1,57 @@
-// `npm run screenshots` saves the README's dashboard screenshots to docs/images, or to the folder given as an argument.
+// `npm run screenshots` retakes the dashboard's pictures in docs/operations.md. It runs the tour of `npm run demo`, and keeps that network
+// running until the charts have some history. The pictures show real measurements, so take them on an idle machine.
+//
+//   npm run screenshots -- [--minutes <length of the history>] [--folder <path>]
 
-import { join, resolve } from 'node:path'
-import { takePictures } from '../test/dashboard/screenshots.ts'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { parseArgs } from 'node:util'
+import type { Page } from 'playwright-core'
+import { startChromium } from '../test/support/browser.ts'
+import { freePort } from '../test/support/local-edge.ts'
+import { buildEdge } from './build-edge.ts'
+import { Narrator } from './demo/narrator.ts'
+import { Network } from './demo/network.ts'
+import { TOUR } from './demo/tour.ts'
 import { root } from './paths.ts'
 
-const folder = resolve(process.argv[2] ?? join(root, 'docs', 'images'))
-await takePictures(folder)
-console.log(`The pictures are in ${folder}`)
+const { minutes, folder } = parseArgs({
+  options: {
+    minutes: { type: 'string', default: '5' },
+    folder: { type: 'string', default: join(root, 'docs', 'images') },
+  },
+}).values
+
+async function takePictures(page: Page, { url, adminToken }: Network): Promise<void> {
+  await page.goto(`${url}/#network`)
+  await page.locator('canvas.graph[data-settled="true"]').waitFor()
+  await page.locator('.peer-options li', { hasText: 'library' }).first().click()
+  await page.getByText('Not banned.').waitFor()
+  await page.screenshot({ path: join(folder, 'network.png') })
+  await page.locator('.charts-panel').screenshot({ path: join(folder, 'history.png') })
+
+  await page.goto(`${url}/#admin`)
+  await page.getByLabel('Admin token').fill(adminToken)
+  await page.getByRole('button', { name: 'Sign in' }).click()
+  await page.getByText('POST /network/blacklist').waitFor()
+  await page.screenshot({ path: join(folder, 'administration.png'), fullPage: true })
+}
+
+await buildEdge()
+const browser = await startChromium()
+const network = new Network(await freePort())
+try {
+  await network.startEdge()
+  const narrator = new Narrator(TOUR.length, false)
+  for (const step of TOUR) await narrator.tell(step, () => step.run(network, narrator))
+  network.keepTalking()
+  console.log(`\nWaiting until ${network.url} has ${minutes} minutes of history …`)
+  await sleep(Math.max(0, Number(minutes) * 60 - narrator.seconds) * 1_000)
+  await takePictures(
+    await browser.newPage({ viewport: { width: 1_366, height: 768 }, reducedMotion: 'reduce' }),
+    network,
+  )
+  console.log(`The pictures are in ${folder}`)
+} finally {
+  await Promise.all([browser.close(), network.close()])
+}

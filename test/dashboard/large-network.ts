@@ -1,5 +1,5 @@
 // A fake edge with a network that is too large to build from real peers. It generates the peers from a seed, and serves the /network/
-// routes and the built dashboard. Use it for large graphs and screenshots, and use a real edge for everything else.
+// routes and the built dashboard. Use it for large graphs, and use a real edge for everything else.
 
 import { createServer, type Server, type ServerResponse } from 'node:http'
 import { extname } from 'node:path'
@@ -20,8 +20,6 @@ export interface LargeOptions {
   readonly peers: number
   readonly rooms: number
   readonly links: number
-  /** The timestamp of all generated data. Defaults to the current time. */
-  readonly atMs?: number
 }
 
 export class LargeNetwork {
@@ -35,7 +33,7 @@ export class LargeNetwork {
   private constructor(server: Server, url: string, options: LargeOptions) {
     this.#server = server
     this.url = url
-    this.#atMs = options.atMs ?? Date.now()
+    this.#atMs = Date.now()
     this.#topology = topologyOf(options, this.#atMs)
   }
 
@@ -75,8 +73,6 @@ export class LargeNetwork {
       '/network/health': () => this.#health(),
       '/network/topology': () => this.#topology,
       '/network/queue/stats': () => QUEUES,
-      '/network/blacklist': () => blacklistOf(this.#topology.peers, this.#atMs),
-      '/network/audit': () => auditOf(this.#topology.peers, this.#atMs),
     }
     const ofPeer = () => ({ seenAtMs: this.#atMs, blacklisted: null })
     const body = pathname.startsWith('/network/peer/') ? ofPeer : bodies[pathname]
@@ -137,47 +133,7 @@ const QUEUES = {
   refused: {},
 }
 
-type Named = readonly { readonly id: string }[]
-
 const MINUTE_MS = 60_000
-const idAt = (peers: Named, at: number) => peers[at % peers.length]?.id ?? ''
-
-function blacklistOf(peers: Named, atMs: number) {
-  const entry = (at: number, reason: string, sinceMs: number, forMs: number | null, more: object) => ({
-    id: idAt(peers, at),
-    reason,
-    sinceMs: atMs - sinceMs,
-    untilMs: forMs === null ? null : atMs - sinceMs + forMs,
-    ...more,
-  })
-  const automatic = (offences: object) => ({ source: 'automatic', offences })
-  return {
-    entries: [
-      entry(3, 'flooding', 4 * MINUTE_MS, 10 * MINUTE_MS, automatic({ flooding: 1 })),
-      entry(8, 'forged', 31 * MINUTE_MS, 60 * MINUTE_MS, automatic({ forged: 5, malformed: 12 })),
-      entry(13, 'admin', 190 * MINUTE_MS, null, {
-        source: 'admin',
-        offences: {},
-        note: 'sells passes, see ticket 118',
-      }),
-    ],
-  }
-}
-
-function auditOf(peers: Named, atMs: number) {
-  const entry = (at: number, action: string, agoMs: number, status: number, more = {}) => {
-    const details = { network: 'default', id: idAt(peers, at), ...more }
-    return { atMs: atMs - agoMs, action, details, address: '203.0.113.7', status }
-  }
-  const ban = 'POST /network/blacklist'
-  return {
-    entries: [
-      entry(21, 'DELETE /network/blacklist/:id', 55 * MINUTE_MS, 204),
-      entry(13, ban, 190 * MINUTE_MS, 201, { reason: 'admin', note: 'sells passes, see ticket 118' }),
-      entry(21, ban, 260 * MINUTE_MS, 201, { reason: 'flooding' }),
-    ],
-  }
-}
 
 function topologyOf({ peers: many, rooms: roomCount, links: linkCount }: LargeOptions, atMs: number) {
   const below = belowOf(7)
