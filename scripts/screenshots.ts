@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import type { Page } from 'playwright-core'
+import sharp from 'sharp'
 import { startChromium } from '../test/support/browser.ts'
 import { freePort } from '../test/support/local-edge.ts'
 import { buildEdge } from './build-edge.ts'
@@ -22,19 +23,23 @@ const { minutes, folder } = parseArgs({
   },
 }).values
 
+/** Reduces a picture to 256 colours, so that the guide loads quickly. */
+const save = (name: string, picture: Buffer) =>
+  sharp(picture).png({ palette: true }).toFile(join(folder, name))
+
 async function takePictures(page: Page, { url, adminToken }: Network): Promise<void> {
   await page.goto(`${url}/#network`)
   await page.locator('canvas.graph[data-settled="true"]').waitFor()
   await page.locator('.peer-options li', { hasText: 'library' }).first().click()
   await page.getByText('Not banned.').waitFor()
-  await page.screenshot({ path: join(folder, 'network.png') })
-  await page.locator('.charts-panel').screenshot({ path: join(folder, 'history.png') })
+  await save('network.png', await page.screenshot())
+  await save('history.png', await page.locator('.charts-panel').screenshot())
 
   await page.goto(`${url}/#admin`)
   await page.getByLabel('Admin token').fill(adminToken)
   await page.getByRole('button', { name: 'Sign in' }).click()
   await page.getByText('POST /network/blacklist').waitFor()
-  await page.screenshot({ path: join(folder, 'administration.png'), fullPage: true })
+  await save('administration.png', await page.screenshot({ fullPage: true }))
 }
 
 await buildEdge()
