@@ -6,6 +6,7 @@
 import { Hono, type MiddlewareHandler, type Next } from 'hono'
 import { requestId } from 'hono/request-id'
 import { routePath } from 'hono/route'
+import { TrieRouter } from 'hono/router/trie-router'
 import { noteAuthorizeHook } from '../../protocol/core/admission/fingerprint.ts'
 import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
@@ -16,7 +17,7 @@ import { checkAccess } from './access/route-access.ts'
 import { completeAudit } from './audit.ts'
 import type { Authorize, Edge, EdgeContext, EdgeFeature, Env, Exchange, Route } from './feature.ts'
 import { firstRefusal } from './feature.ts'
-import { breakersOf } from './metrics/counters.ts'
+import { breakersOf, isolate } from './metrics/counters.ts'
 import { measure } from './metrics/middleware.ts'
 import { meterObjects } from './metrics/object-calls.ts'
 import { missingBinding, refuseDisabled, refuseUnlistedNetwork } from './middleware/enabled.ts'
@@ -28,7 +29,7 @@ import { isUpgrade, Misconfigured, refuse, setSocketRefusal, Unavailable } from 
 import { networkName } from './schema.ts'
 import { settings, turnProblem } from './settings/settings.ts'
 import { checkBody, checkParameters } from './validation.ts'
-import { rehearseJoin, WARM_UP_ENV } from './warm-up.ts'
+import { isRehearsal, warmUp } from './warm-up.ts'
 
 /**
  * The checks that every request must pass, cheapest first. The first refusal ends the request. Load shedding runs before and after this
@@ -41,7 +42,8 @@ const PRIORITIES: Readonly<Record<string, Priority>> = { PUT: 'normal', POST: 'n
 
 export function createEdge(features: readonly EdgeFeature[], authorize?: Authorize) {
   if (authorize !== undefined) noteAuthorizeHook()
-  const app = new Hono<Edge>()
+  // By default hono first builds a RegExpRouter, and then discards it for this one because it cannot express our routes.
+  const app = new Hono<Edge>({ router: new TrieRouter() })
   const routes = Object.fromEntries(features.flatMap((feature) => Object.entries(feature.routes ?? {})))
   const objects = Object.assign({}, ...features.map((feature) => feature.objects))
   for (const objectClass of Object.values<string>(objects)) breakersOf(objectClass)
@@ -62,7 +64,10 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
     const route = routes[`${method} ${pattern}`]
     const { env } = c
     if (route?.socketRefusal !== undefined) setSocketRefusal(c.req.raw, route.socketRefusal)
-    if (authorize !== undefined) c.set('authorize', (request) => authorize(request, env))
+    if (!isRehearsal(c)) {
+      isolate() // The first request sets the isolate's start time.
+      if (authorize !== undefined) c.set('authorize', (request) => authorize(request, env))
+    }
     c.set('features', features)
     c.set('bareEnv', env)
     c.set('route', route)
@@ -99,31 +104,15 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
     )
   app.notFound((c) => refuse(c, 404, 'not-found', `nothing is served at ${c.req.path}`))
   app.onError(errorResponse)
-  warmUp(app, problemOf)
 
-  return {
+  const worker = {
     async fetch(request: Request, env: Env, context: ExecutionContext): Promise<Response> {
       const response = (await shedEarly(request, env)) ?? (await app.fetch(request, env, context))
       return notifyFeatures({ request, response, env, context })
     },
   }
-}
-
-/**
- * An isolate has a second to start, but a request on the Free plan has only 10 ms of CPU. We therefore build hono's router, and compile the
- * settings parsers and the code of a join at startup, instead of during the first request.
- */
-function warmUp(app: Hono<Edge>, checkSettings: (env: Env) => unknown): void {
-  app.router.match('GET', '/')
-  checkSettings(WARM_UP_ENV)
-  // If the rehearsal fails, for example because the runtime lacks an algorithm, the first real join fails too and reports the cause.
-  rehearseJoin(serveUnmeasured).catch(() => {})
-}
-
-/** Checks and handles a request without counting, logging or auditing it. */
-export async function serveUnmeasured(c: EdgeContext, route: Route): Promise<Response> {
-  const refusal = await firstRefusal(REQUEST_CHECKS, (each) => each(c))
-  return refusal ?? (await checkRoute(c, route)) ?? route.handler(c)
+  warmUp(worker, Object.keys(objects))
+  return worker
 }
 
 function applyFeatureFilters(c: EdgeContext): Promise<Response | undefined> {
@@ -151,7 +140,7 @@ function errorResponse(error: Error, c: EdgeContext): Response {
  */
 function nameRequest(c: EdgeContext, next: Next): ReturnType<MiddlewareHandler> {
   if (!isUpgrade(c.req.raw)) return nameHttpRequest(c, next)
-  c.set('requestId', crypto.randomUUID())
+  if (!isRehearsal(c)) c.set('requestId', crypto.randomUUID())
   return next()
 }
 

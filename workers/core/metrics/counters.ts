@@ -15,7 +15,7 @@ export const EXPORT_ENDS = ['exported', 'failed', 'dropped'] as const
 const known = <T extends string>(name: string, values: readonly T[]) =>
   values.map((value) => labels({ [name]: value }))
 
-export const counters = {
+const newCounters = () => ({
   requests: new Counter(),
   durations: new Histogram(),
   refusals: new Counter(),
@@ -26,7 +26,8 @@ export const counters = {
   passes: new Counter(['']),
   exports: new Counter(known('outcome', EXPORT_ENDS)),
   unlogged: new Counter(['']),
-} as const
+})
+export const counters: Readonly<ReturnType<typeof newCounters>> = newCounters()
 
 /** Counts that this isolate has not yet reported to the metrics service. */
 export const unreported = { counts: {} as Metrics }
@@ -57,6 +58,15 @@ export function breakersOf(objectClass: string): BreakerTable {
 }
 
 export const objectClasses = () => [...breakers.keys()]
+
+/** Forgets all requests and calls that have been counted so far. */
+export function resetCounters(): void {
+  Object.assign(counters, newCounters())
+  unreported.counts = {}
+  const classes = objectClasses()
+  breakers.clear()
+  for (const objectClass of classes) breakersOf(objectClass)
+}
 
 /** Durable Objects count as slow when at least this share of recent calls was late. */
 const SLOW_SHARE = 0.5

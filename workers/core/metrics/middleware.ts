@@ -5,7 +5,7 @@ import type { EdgeContext } from '../feature.ts'
 import { METHODS } from '../middleware/request-filter.ts'
 import { isUpgrade, wasRefused } from '../refusal.ts'
 import type { Settings } from '../settings/settings.ts'
-import { counters, isolate } from './counters.ts'
+import { counters } from './counters.ts'
 import { log } from './log.ts'
 import { exportSpans, meterFor, type RequestMeter, type TraceSettings } from './request-meter.ts'
 
@@ -26,7 +26,6 @@ export async function measure(
   settings: Settings | undefined,
   start: (meter: RequestMeter) => void,
 ): Promise<void> {
-  isolate() // The first request sets the isolate's start time.
   const meter = meterFor(c.req.raw, settings ?? NO_TRACES, Date.now())
   start(meter)
   // The runtime cancels a request when its client disconnects. `waitUntil` ensures that such a request is still counted and releases its
