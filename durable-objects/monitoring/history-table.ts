@@ -5,7 +5,7 @@ import { and, eq, gte, lt, max } from 'drizzle-orm'
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import { addMetrics, type Metrics } from '../../protocol/core/edge/metrics.ts'
 import { RETENTION_MS, type StepMs } from '../../protocol/monitoring/limits.ts'
-import { type Tables, upsert } from '../core/tables.ts'
+import { type Database, placeholders, type Tables, upsert } from '../core/tables.ts'
 import { history } from './schema.ts'
 
 export const startOf = (atMs: number, stepMs: number) => atMs - (atMs % stepMs)
@@ -14,6 +14,7 @@ type Row = typeof history.$inferSelect
 
 export class HistoryTable {
   readonly #tables: Tables
+  #select: ReturnType<typeof selectRow> | undefined
   #upsert: ReturnType<typeof upsert> | undefined
   /** The start of the latest hour in which `rollUp` has run. No more minutes can finish until the next hour. */
   #checkedHourMs = 0
@@ -31,8 +32,8 @@ export class HistoryTable {
   ): void {
     const atMs = startOf(nowMs, stepMs)
     const db = this.#tables.write()
-    const isRow = and(eq(history.stepMs, stepMs), eq(history.atMs, atMs), eq(history.network, network))
-    const before = db.select().from(history).where(isRow).get()
+    this.#select ??= selectRow(db)
+    const before = this.#select.get({ stepMs, atMs, network })
     const set = { counts: addMetrics(before?.counts ?? {}, counts), gauges: sample(before?.gauges ?? null) }
     this.#upsert ??= upsert(db, history, history.stepMs, history.atMs, history.network)
     this.#upsert.run({ stepMs, atMs, network, ...set })
@@ -71,6 +72,12 @@ export class HistoryTable {
     const query = this.#tables.read()?.select({ atMs: max(history.atMs) })
     return (query?.from(history).where(eq(history.stepMs, HOUR_MS)).get()?.atMs ?? -HOUR_MS) + HOUR_MS
   }
+}
+
+function selectRow(db: Database) {
+  const { stepMs, atMs, network } = placeholders('stepMs', 'atMs', 'network')
+  const isRow = and(eq(history.stepMs, stepMs), eq(history.atMs, atMs), eq(history.network, network))
+  return db.select().from(history).where(isRow).prepare()
 }
 
 function grouped(rows: readonly Row[], stepMs: number): Map<number, Metrics> {
