@@ -96,13 +96,7 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
       const [method = '', path = ''] = at.split(' ')
       app.on(method, path, async (c) => (await checkRoute(c, route)) ?? route.handler(c))
     }
-  for (const [path, methods] of methodsByPath(routes))
-    app.all(path, (c) =>
-      refuse(c, 405, 'method-not-allowed', `${c.req.method} is not served here; use ${methods}`, {
-        headers: { Allow: methods },
-      }),
-    )
-  app.notFound((c) => refuse(c, 404, 'not-found', `nothing is served at ${c.req.path}`))
+  refuseUnrouted(app, routes)
   app.onError(errorResponse)
 
   const worker = {
@@ -113,6 +107,17 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
   }
   warmUp(worker, Object.keys(objects))
   return worker
+}
+
+/** Answers the requests that no route has handled. */
+function refuseUnrouted(app: Hono<Edge>, routes: object): void {
+  for (const [path, methods] of methodsByPath(routes))
+    app.all(path, (c) =>
+      refuse(c, 405, 'method-not-allowed', `${c.req.method} is not served here; use ${methods}`, {
+        headers: { Allow: methods },
+      }),
+    )
+  app.notFound((c) => refuse(c, 404, 'not-found', `nothing is served at ${c.req.path}`))
 }
 
 function applyFeatureFilters(c: EdgeContext): Promise<Response | undefined> {
