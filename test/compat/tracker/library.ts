@@ -61,6 +61,7 @@ export const webtorrent: CompatApp = {
 
 export function installWebtorrent(): void {
   const cwd = join(root, 'test', 'compat', 'tracker', 'webtorrent')
+  // Vite's build sets NODE_ENV to production in this process, and npm would then skip these packages without `--include`.
   if (!existsSync(join(cwd, 'node_modules')))
-    execSync('npm ci --ignore-scripts --no-audit --no-fund', { cwd })
+    execSync('npm ci --include=dev --ignore-scripts --no-audit --no-fund', { cwd })
 }

@@ -43,7 +43,12 @@ export interface OriginalServer {
 /** Starts a library's own server in a Node process. The script reads its port from `PORT`. */
 export async function startOriginal(script: string): Promise<OriginalServer> {
   const port = await freePort()
-  const child = fork(script, { cwd: root, env: { PORT: `${port}` }, execArgv: [], stdio: 'ignore' })
+  const child = fork(script, {
+    cwd: root,
+    env: { PORT: `${port}` },
+    execArgv: [],
+    stdio: ['ignore', 'ignore', 'inherit', 'ipc'],
+  })
   process.once('exit', () => child.kill('SIGKILL'))
   while (!(await listens(port))) {
     if (child.exitCode !== null) throw new Error(`${script} ended with ${child.exitCode}`)
