@@ -14,7 +14,7 @@ run({
     const room = enter(port, name)
     const chat = room.makeAction<string>('chat', { onMessage: (): void => void chat.send('Welcome') })
     // Trystero has no event for having reached the tracker, so allow enough time for that.
-    await new Promise((resolve) => setTimeout(resolve, 300))
+    await new Promise((resolve) => setTimeout(resolve, 600))
     return () => room.leave()
   },
   async join(port, name, { answered, direct }) {
