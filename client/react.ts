@@ -68,7 +68,7 @@ const CLIENTS: Kind<true, string | readonly string[], ConnectOptions, Waypost, u
  * const [waypost, { error }] = useWaypost('/edge', { token: () => fetch('/api/token'), identity: user.id })
  */
 export function useWaypost(
-  edge: string | readonly string[] | undefined,
+  edge: string | readonly string[] | null | undefined,
   options?: ConnectOptions,
 ): [Waypost | undefined, HandleStatus & Pick<Waypost, 'signOut'>] {
   const [waypost, status] = useHandle(CLIENTS, true, edge, options)
@@ -118,7 +118,7 @@ const DOCUMENTS: Kind<Waypost, string, DocumentOptions, SharedDocument, Document
  */
 export function useDocument(
   waypost: Pending<Waypost>,
-  nameOrUrl: string | undefined,
+  nameOrUrl: string | null | undefined,
   options?: DocumentOptions,
 ): [SharedDocument | undefined, HandleStatus & Partial<DocumentDetails>] {
   return useHandle(DOCUMENTS, waypost, nameOrUrl, options)
@@ -200,7 +200,7 @@ const TOPICS: Kind<Waypost, string, TopicOptions<unknown>, Topic, Pick<Topic, 's
  */
 export function useTopic<Message = unknown>(
   waypost: Pending<Waypost>,
-  name: string | undefined,
+  name: string | null | undefined,
   options?: TopicOptions<Message>,
 ): [Topic<Message> | undefined, HandleStatus & Partial<Pick<Topic, 'size'>>] {
   return useHandle(TOPICS, waypost, name, options) as ReturnType<typeof useTopic<Message>>

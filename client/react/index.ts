@@ -43,7 +43,7 @@ const ROOMS: Kind<Waypost, string, JoinOptions<Fields>, Room, unknown> = {
  */
 export function useRoom<Presence extends object = Fields>(
   waypost: Pending<Waypost>,
-  name: string | undefined,
+  name: string | null | undefined,
   options?: JoinOptions<Presence>,
 ): [Room<Presence> | undefined, HandleStatus] {
   return useHandle(ROOMS, waypost, name, options) as [Room<Presence> | undefined, HandleStatus]
@@ -124,24 +124,24 @@ export function usePeers<Presence extends object, Selected = Peer<Presence>>(
  */
 export function useChannel<Message = unknown, Reply = unknown>(
   owner: Pending<Waypost>,
-  name: string | undefined,
+  name: string | null | undefined,
   options?: ChannelOptions<Message>,
 ): [Channel<Message, Reply> | undefined, { readonly error: HookError | undefined }]
 
 export function useChannel<Message = unknown, Reply = unknown, Presence extends object = Fields>(
   owner: Room<Presence> | undefined,
-  name: string | undefined,
+  name: string | null | undefined,
   options?: ChannelOptions<Message>,
 ): [RoomChannel<Message, Reply, Peer<Presence>> | undefined, { readonly error: HookError | undefined }]
 
 export function useChannel(
   pending: Pending<{ channel(name: string, options?: object): unknown }>,
-  name: string | undefined,
+  name: string | null | undefined,
   options?: object,
 ) {
   const [owner, error] = useResolved(pending)
   try {
-    return [name === undefined ? undefined : owner?.channel(name, options), { error }]
+    return [name === undefined || name === null ? undefined : owner?.channel(name, options), { error }]
   } catch (error) {
     return [undefined, { error }]
   }

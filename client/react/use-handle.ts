@@ -40,7 +40,7 @@ export function useHandle<
 >(
   kind: Kind<Parent, Name, Options, Opened, Details>,
   parent: Pending<Parent>,
-  name: Name | undefined,
+  name: Name | null | undefined,
   options?: Options,
 ): [Opened | undefined, HandleStatus & Partial<Details>] {
   const [attempt, setAttempt] = useState(0)
@@ -64,7 +64,7 @@ export function useHandle<
   }>()
   useEffect(() => {
     const { parent, name } = request
-    if (parent === undefined || name === undefined) return
+    if (parent === undefined || name === undefined || name === null) return
     const unmounted = new AbortController()
     const show = (fields: object) => unmounted.signal.aborted || setResult({ of: request, ...fields })
     const signal = AbortSignal.any([unmounted.signal, request.options?.signal ?? unmounted.signal])

@@ -3,7 +3,7 @@
 import { Activity, type ActivityProps, createElement as h, StrictMode, useState } from 'react'
 import { createRoot, type Root } from 'react-dom/client'
 import { connect } from '../../client/index.ts'
-import { useListener, usePeers, usePresence, useRoom } from '../../client/react/index.ts'
+import { useChannel, useListener, usePeers, usePresence, useRoom } from '../../client/react/index.ts'
 
 interface Cursor {
   readonly name: string
@@ -96,4 +96,18 @@ export function mountWithPassword({ edge, room, name }: AppOptions): void {
 
 export function unmount(): void {
   root?.unmount()
+}
+
+/** Mounts a component whose room and channel have the name `null` until its button is clicked. */
+export function mountWithoutName({ edge, room }: AppOptions): void {
+  const waypost = connect(edge)
+  function Later() {
+    const [name, setName] = useState<string | null>(null)
+    const [, { state }] = useRoom(waypost, name)
+    const [other] = useRoom(waypost, `${room}-other`) // By the time that this is joined, an invalid name would have failed.
+    const [channel, { error }] = useChannel(other, name)
+    const text = `${state} ${channel !== undefined} ${error}`
+    return other && h('button', { id: 'later', type: 'button', onClick: () => setName(room) }, text)
+  }
+  createRoot(document.body).render(h(StrictMode, null, h(Later)))
 }

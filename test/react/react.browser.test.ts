@@ -55,6 +55,19 @@ describe('components in a room', () => {
     await shows(bob, 'peers', '')
   })
 
+  it('wait while a name is null', async () => {
+    const page = await browser.page()
+    await page.addScriptTag({ content: script })
+    await page.evaluate((options) => app.mountWithoutName(options), {
+      edge: edge.url,
+      room: newRoom(),
+      name: 'Ada',
+    })
+    await shows(page, 'later', 'connecting false undefined')
+    await page.click('#later')
+    await shows(page, 'later', 'connected true undefined')
+  })
+
   it('rejoin with a new password, and report a wrong password as state', {
     tags: ['slow'],
   }, async () => {
