@@ -71,6 +71,16 @@ export async function listCatalogue(documents: OpenDocuments, edgeWaitMs: number
   return listOf(await readCatalogue(documents, edgeWaitMs))
 }
 
+/** Deletes the shares of a document. That would not unlist one that has an item in the catalogue, so this device's copy is checked first. */
+export async function dismissShare(documents: OpenDocuments, id: string): Promise<void> {
+  const item = (await readCatalogue(documents, 0)).items.get(id)
+  if (item !== undefined && !item.isUnlisted)
+    throw new WaypostError('not-found', 'this document is not a pending share', {
+      hint: 'To take it off the list, open it with `listed: false`.',
+    })
+  await deleteShare(documents, id)
+}
+
 /** Keeps the catalogue connected until the signal aborts, and calls the listener whenever the list or its error has changed. */
 export async function watchCatalogue(documents: OpenDocuments, signal: AbortSignal, listener: ListListener) {
   const catalogue = await Catalogue.load(documents)

@@ -211,6 +211,7 @@ export function watchDocuments(waypost: Waypost, listener: ListListener): () => 
 /**
  * Removes an unopened shared document from the user's list, on all devices. The user stays a member, and can still open its URL.
  *
+ * @throws {WaypostError} `not-found` if the document would stay listed, because it has been opened or has moved to a new identity.
  * @example
  * for (const { url, sharedBy } of await listDocuments(waypost)) if (sharedBy === 'spammer') await dismissDocument(waypost, url)
  */
@@ -224,7 +225,7 @@ export async function dismissDocument(
   if (id === undefined) throw new TypeError('dismissDocument: expected the `url` of a listed document')
   const host = hostOf(waypost, 'documents')
   await within('dismissDocument', { ...options, closed: host.signal }, async () =>
-    (await import('./shares.ts').catch(loadFailed)).deleteShare(OpenDocuments.of(host), toBase64url(id)),
+    (await import('./catalogue.ts').catch(loadFailed)).dismissShare(OpenDocuments.of(host), toBase64url(id)),
   )
 }
 

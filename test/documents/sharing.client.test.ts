@@ -97,6 +97,16 @@ it('a user who was offline opens a shared document on a new device, after a key 
   await shows(await openDocument(tablet, spec.url), 'our new plan')
 })
 
+it('refuses to dismiss an opened document, which `listed: false` takes off the list instead', async () => {
+  const { client } = await user('ada')
+  const spec = await openDocument(client, 'spec', { initial })
+  await expect.poll(() => listDocuments(client)).toHaveLength(1)
+  await expect(dismissDocument(client, spec.url)).rejects.toMatchObject({ code: 'not-found' })
+  await spec.close()
+  await (await openDocument(client, spec.url, { listed: false })).close()
+  await expect.poll(() => listDocuments(client)).toEqual([])
+})
+
 it('a watched list follows shares, dismissals, other devices, removals and a second addition', async () => {
   const [ada, bob] = await Promise.all([user('ada'), user('bob')])
   const [laptop, phone] = [watched(bob.client), watched(await open(bob.userId, 2))]
