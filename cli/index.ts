@@ -13,7 +13,7 @@ const [name = '--help', ...args] = process.argv.slice(2)
 
 async function run(): Promise<void> {
   if (name === '--version' || name === '-v') return void process.stdout.write(`${VERSION}\n`)
-  if (name === '--help' || name === '-h') return void process.stdout.write(USAGE)
+  if (['help', '--help', '-h'].includes(name)) return void process.stdout.write(USAGE)
   const command = Object.hasOwn(COMMANDS, name) ? COMMANDS[name] : undefined
   if (command === undefined) throw new CommandError(`There is no command "${name}".`, USAGE)
   const runsOnAnyNode = name === 'init' || (args.includes('--help') && name !== 'wrangler')
