@@ -45,14 +45,14 @@ export const KEY_SIZES: KeySizes = {
   signature: 64,
 }
 
-function sourceOf(path: string): string {
+function sourceOf(path: string, sizes: KeySizes): string {
   const source = readFileSync(path, 'utf8')
   if (!path.endsWith('/crypto/suite.ts')) return source
-  return `${source}\nObject.assign(SIZES, ${JSON.stringify(KEY_SIZES)})`
+  return `${source}\nObject.assign(SIZES, ${JSON.stringify(sizes)})`
 }
 
-function withSwappableState(path: string): string {
-  const source = sourceOf(path).replace(COLLECTION, 'let $1')
+function withSwappableState(path: string, sizes: KeySizes): string {
+  const source = sourceOf(path, sizes).replace(COLLECTION, 'let $1')
   const variables = [...source.matchAll(VARIABLE)]
   if (variables.length === 0) return source
   const each = (statement: (name: string, initial: string) => string) =>
@@ -66,7 +66,7 @@ function withSwappableState(path: string): string {
     })`
 }
 
-const simulated: Plugin = {
+const simulated = (sizes: KeySizes): Plugin => ({
   name: 'simulated',
   setup({ onResolve, onLoad }) {
     for (const [at, [filter]] of REPLACED.entries())
@@ -75,10 +75,10 @@ const simulated: Plugin = {
       contents: REPLACED[Number(path)]?.[1] ?? '',
     }))
     onLoad({ filter: /\.ts$/ }, ({ path }) =>
-      path.includes('node_modules') ? undefined : { loader: 'ts', contents: withSwappableState(path) },
+      path.includes('node_modules') ? undefined : { loader: 'ts', contents: withSwappableState(path, sizes) },
     )
   },
-}
+})
 
 /**
  * Runs a module with these globals, and returns its exports. `entry` is the module's source code, with import paths relative to the
@@ -87,6 +87,7 @@ const simulated: Plugin = {
 export async function loadProduct(
   entry: string,
   globals: Readonly<Record<string, unknown>>,
+  sizes = KEY_SIZES,
 ): Promise<unknown> {
   const { outputFiles } = await build({
     stdin: { contents: entry, resolveDir: root, loader: 'ts' },
@@ -104,7 +105,7 @@ export async function loadProduct(
       'AbortSignal.timeout': 'timeoutSignal',
     },
     logLevel: 'error',
-    plugins: [simulated],
+    plugins: [simulated(sizes)],
   })
   const code = (outputFiles[0]?.text ?? '').replace(LAZY_IMPORT, 'downloadModule("$2").then(() => $1$2')
   const run = compileFunction(`${code}\nreturn product`, Object.keys(globals), { filename: 'product.js' })

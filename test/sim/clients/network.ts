@@ -44,6 +44,22 @@ export class Pipe {
   }
 }
 
+/** One direction of a page's network link. Its bandwidth applies to WebSocket messages, and is unlimited by default. */
+class Bandwidth {
+  bytesPerSecond = Number.POSITIVE_INFINITY
+  totalBytes = 0
+  #freeAtMs = 0
+
+  /** Queues data, and returns how long it takes until the data has been transmitted. */
+  transmit(bytes: number, nowMs: number): number {
+    this.totalBytes += bytes
+    this.#freeAtMs = Math.max(this.#freeAtMs, nowMs) + (1_000 * bytes) / this.bytesPerSecond
+    return Math.ceil(this.#freeAtMs - nowMs)
+  }
+}
+
+const sizeOf = (data: string | ArrayBuffer) => (typeof data === 'string' ? data.length : data.byteLength)
+
 /** A client's realm, together with the state of its network connection. */
 export class Page extends Realm {
   readonly edge: Edge
@@ -56,6 +72,8 @@ export class Page extends Realm {
   /** For each other page, the time until which the direct path to it is cut. */
   readonly directCutUntilMs = new Map<Page, number>()
   extraLatencyMs = 0
+  readonly uplink = new Bandwidth()
+  readonly downlink = new Bandwidth()
   /** When the page last received data from the edge or from a peer. */
   receivedAtMs = 0
   readonly #latencyMs = 5 + this.random.below(60)
@@ -102,12 +120,14 @@ export class Connection {
       this.break({ page: true, edge: false })
   }
 
-  toEdge(arrive: () => void): void {
-    this.#up.send(this.page.latencyMs(), () => this.#edge.run(arrive))
+  toEdge(arrive: () => void, bytes = 0): void {
+    const queuedMs = this.page.uplink.transmit(bytes, this.page.stage.world.nowMs)
+    this.#up.send(queuedMs + this.page.latencyMs(), () => this.#edge.run(arrive))
   }
 
-  toPage(arrive: () => void): void {
-    this.#down.send(this.page.latencyMs(), () => {
+  toPage(arrive: () => void, bytes = 0): void {
+    const queuedMs = this.page.downlink.transmit(bytes, this.page.stage.world.nowMs)
+    this.#down.send(queuedMs + this.page.latencyMs(), () => {
       this.page.receivedAtMs = this.page.stage.world.nowMs
       this.page.run(arrive)
     })
@@ -199,7 +219,7 @@ export class FakeWebSocket {
     if (this.readyState !== OPEN) return
     const message = typeof data === 'string' ? data : data.slice().buffer
     if (message === KEEP_ALIVE_PING) this.#connection.toEdge(() => this.#server?.pinged())
-    else this.#connection.toEdge(() => this.#server?.received(message))
+    else this.#connection.toEdge(() => this.#server?.received(message), sizeOf(message))
   }
 
   close(code = 1005, reason = ''): void {
@@ -225,7 +245,8 @@ export class FakeWebSocket {
       this.onopen?.()
     })
     server.attach({
-      message: (data) => connection.toPage(() => this.readyState === OPEN && this.onmessage?.({ data })),
+      message: (data) =>
+        connection.toPage(() => this.readyState === OPEN && this.onmessage?.({ data }), sizeOf(data)),
       close: (code, reason) =>
         connection.toPage(() => {
           if (this.readyState === OPEN) connection.toEdge(() => server.closedByClient(code, reason))

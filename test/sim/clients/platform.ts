@@ -21,8 +21,8 @@ function delayed<Result>(result: Promise<Result>): Promise<Result> {
   return new Promise((resolve) => here.after(here.random.below(here.cryptoMs + 1), () => resolve(result)))
 }
 
-function toyCrypto(): Suite {
-  const suite = cheapSuite((length) => realm().random.bytes(length), KEY_SIZES)
+export function toyCrypto(sizes = KEY_SIZES): Suite {
+  const suite = cheapSuite((length) => realm().random.bytes(length), sizes)
   const { hash, aead, signatures } = suite
   return {
     ...suite,

@@ -15,7 +15,7 @@ const PROGRESS_MS = 10_000
 /** One bug can make thousands of schedules fail, so a long run prints and saves only this many seeds per violated rule. */
 const SEEDS_PER_RULE = 3
 
-const CORE_ENTRY = `
+export const CORE_ENTRY = `
   import { SignalingRoom } from './durable-objects/core/signaling-room.ts'
   import { bootstrapRoute } from './workers/core/routes/bootstrap.ts'
   import { roomRoutes } from './workers/core/routes/rooms.ts'
