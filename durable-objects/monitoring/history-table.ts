@@ -41,10 +41,13 @@ export class HistoryTable {
 
   /** Rolls up the minutes of finished hours and deletes expired rows. Returns false if there was nothing to roll up. */
   rollUp(nowMs: number): boolean {
-    if (this.#checkedHourMs === startOf(nowMs, HOUR_MS)) return false
-    this.#checkedHourMs = startOf(nowMs, HOUR_MS)
-    const finished = this.rows(MINUTE_MS, this.#rolledUpUntilMs(), this.#checkedHourMs)
-    if (finished.length === 0) return false
+    const currentHourMs = startOf(nowMs, HOUR_MS)
+    if (this.#checkedHourMs === currentHourMs) return false
+    const finished = this.rows(MINUTE_MS, this.#rolledUpUntilMs(), currentHourMs)
+    if (finished.length === 0) {
+      this.#checkedHourMs = currentHourMs // The hour is marked only now, so that a failed roll-up is retried.
+      return false
+    }
     for (const [hourMs, counts] of grouped(finished, HOUR_MS))
       for (const stepMs of [HOUR_MS, DAY_MS]) this.add({ stepMs, network: '' }, hourMs, counts)
     for (const [stepMs, retentionMs] of Object.entries(RETENTION_MS)) {
