@@ -1,4 +1,4 @@
-// Measures what a new isolate costs: loading the Worker, and handling its first join while none of its code has been compiled yet.
+// Measures what a new isolate costs: loading the Worker, and handling its first join, which the Worker has only rehearsed.
 
 import { BARE, type Benchmark, inTurns, median, sleep, WAYPOST } from './benchmark.ts'
 import { deployedWorker } from './deployed-edge.ts'
