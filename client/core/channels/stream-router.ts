@@ -50,8 +50,8 @@ export class Streams {
     this.#downloads = new Downloads(isPersistent && storage ? { storage, onFailure } : undefined)
   }
 
-  openForChannel({ connectionId }: Endpoint): PeerStream {
-    const link = this.#owner.links.all.get(connectionId)
+  openForChannel(endpoint: Endpoint): PeerStream {
+    const link = this.#owner.links.to(endpoint)
     if (link === undefined) throw notConnectedError()
     return this.open(CHANNEL_STREAM, link)
   }

@@ -127,3 +127,23 @@ it("accepts no reply from a peer that has been given the recipient's former conn
   }
   expect(await ada.channel('vote').request('Do you agree?', { to: bob.id })).toBe('yes')
 })
+
+it("offers no file to a peer that is given the recipient's connection id while the code for streams is loading", async () => {
+  const { clients, rooms } = await openRoom(edge.url, [{}, {}, {}])
+  const [ada, bob, eve] = clients as [Waypost, Waypost, Waypost]
+  const stolen: string[] = []
+  rooms[2]!.channel('files').on('file', async (file) => void stolen.push(await (await file.accept()).text()))
+  const client = clientOf(ada)
+  const { links } = client
+  const openStream = client.openStream.bind(client)
+  // The network can delay that download until the link to Bob has ended, and the edge can then reuse his connection id.
+  client.openStream = (endpoint) => {
+    const opening = openStream(endpoint)
+    links.end(links.all.get(bob.connectionId)!)
+    links.all.set(bob.connectionId, links.all.get(eve.connectionId)!)
+    return opening
+  }
+  const code = await codeOf(rooms[0]!.channel('files').sendFile(new Blob(['secret']), { to: bob.id }))
+  links.all.delete(bob.connectionId)
+  expect([code, stolen]).toEqual(['peer-unreachable', []])
+})
