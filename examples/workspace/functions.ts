@@ -3,7 +3,7 @@
 // DEMO LOGIN: `/api/login` believes whoever claims to be Ada. Replace that route with your own login before you deploy. The other routes
 // are what a real server does too.
 //
-// `npx waypost init` puts the three secrets into .dev.vars. For a deploy, set each with `npx wrangler secret put NAME --name my-app`.
+// `npx waypost init` puts the three secrets into .dev.vars. For a deploy, set each with `npx waypost wrangler secret put NAME --name my-app`.
 import { Hono } from 'hono'
 import { deleteCookie, getCookie, setCookie } from 'hono/cookie'
 import { createIdentitySecret, createToken } from 'waypost/token'

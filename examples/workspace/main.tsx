@@ -26,10 +26,16 @@ function App() {
 }
 
 function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void }) {
+  const [replacesDevice, setReplacesDevice] = useState(false)
   const [waypost, { state, error, retry, signOut: deleteData }] = useWaypost('/edge', {
     token: () => fetch('/api/token'),
     identity: { name: login.userId, secret: () => fetch('/api/identity-secret') },
+    ...(replacesDevice && { replace: { device: true } }),
   })
+  const reconnect = (replaces: boolean) => {
+    setReplacesDevice(replaces)
+    retry()
+  }
   const [signOut, signingOut] = useAction(async (discardUnsent: boolean) => {
     await deleteData({ discardUnsent })
     await api('POST', '/api/logout')
@@ -42,7 +48,7 @@ function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void })
     // The edge never admits a removed device again. Without its data, this browser counts as a new device.
     await deleteData({ discardUnsent: true })
     // A device that was away during its removal hears of it only after the user has signed in again.
-    if ((await fetch('/api/token')).ok) retry()
+    if ((await fetch('/api/token')).ok) reconnect(false)
     else onSignedOut()
   })
   if (waypost && !hasLoginEnded)
@@ -54,6 +60,11 @@ function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void })
       {!signingOut.isPending && <Problem error={signingIn.error ?? signingOut.error ?? error} />}
       {isRemoved && (
         <p className="muted">Signing in again deletes any changes that this device has not sent.</p>
+      )}
+      {error?.code === 'too-many-devices' && (
+        <button type="button" onClick={() => reconnect(true)}>
+          Replace my least recently used device
+        </button>
       )}
       {isOver && (
         <button type="button" className="primary" disabled={signingIn.isPending} onClick={signInAgain}>

@@ -274,4 +274,13 @@ it('tells a visitor of the dashboard that the edge is closed', async () => {
   await adaLaptop.page.getByText('This edge is closed').waitFor()
 })
 
+it("lets Cy's fifth device replace an earlier one", async () => {
+  for (let count = 0; count < 4; count++) await (await signIn('Cy', 1_200)).page.close()
+  const page = await browser.emptyPage()
+  await page.goto(server.url)
+  await page.getByRole('button', { name: 'Continue as Cy' }).click()
+  await page.getByRole('button', { name: 'Replace my least recently used device' }).click()
+  await page.getByRole('status').getByText('Online').waitFor()
+})
+
 it('has thrown no error in any page', () => expect(pageErrors).toEqual([]))
