@@ -35,6 +35,8 @@ function configureMarkdown(markdown: MarkdownRenderer): void {
 
 const search: DefaultTheme.LocalSearchOptions = {
   detailedView: true,
+  // The default tolerates a typo even in a word of four letters, so that "kick" finds "tick".
+  miniSearch: { searchOptions: { fuzzy: 0.1 } },
   // Design notes and the examples' code would crowd out the guides and the reference.
   _render: (source, env, markdown) =>
     /^(?:decisions\/|project\/.+\/|examples\/(?!index))/.test(env.relativePath)

@@ -125,6 +125,28 @@ async function asUsers(app: string, browser: Browser, listUrl: string): Promise<
   await bob.locator('dialog[open]').waitFor()
 }
 
+/** A user whose name is not a valid identity name logs in on five devices, and then returns to the one that had to make room. */
+async function onFiveDevices(browser: Browser, listUrl: string): Promise<void> {
+  const logIn = (page: Page) => submit(page, 'login', { user: 'Zoë Lee', password: 'zoe-password' })
+  const pages: Page[] = []
+  for (let count = 0; count < 4; count++) {
+    const page = await open(await browser.newContext(), listUrl)
+    await logIn(page)
+    await see(page, 'Buy milk')
+    await page.goto('about:blank')
+    pages.push(page)
+  }
+  const fifth = await open(await browser.newContext(), listUrl)
+  await Promise.all([fifth.waitForEvent('load'), logIn(fifth)]) // Playwright declines the question, which leads back to the form.
+  for (const page of [fifth, ...pages.slice(0, 1)]) {
+    page.on('dialog', (dialog) => dialog.accept())
+    if (page !== fifth) await page.goto(listUrl)
+    await logIn(page)
+    await see(page, 'Online: Zoë Lee (you)')
+    await see(page, 'Buy milk')
+  }
+}
+
 /** Rejects at the first step that does not work as the tutorial describes. */
 export async function followTutorial(): Promise<void> {
   const { tarball } = packPackage()
@@ -144,10 +166,13 @@ export async function followTutorial(): Promise<void> {
     const list = await withDev(app, browser, (url) => asGuests(app, browser, url))
 
     run(blocks(5, 'sh')[0], app)
-    appendFileSync(join(app, '.dev.vars'), blocks(5, 'ini')[0])
+    appendFileSync(join(app, '.dev.vars'), blocks(5, 'ini')[0].replace('}', ',"Zoë Lee":"zoe-password"}'))
     write('functions.ts', blocks(5, 'ts')[0])
     write('client.ts', blocks(6, 'ts')[0])
-    await withDev(app, browser, (url) => asUsers(app, browser, url + list))
+    await withDev(app, browser, async (url) => {
+      await asUsers(app, browser, url + list)
+      await onFiveDevices(browser, url + list)
+    })
 
     execFileSync(process.execPath, [join(root, 'node_modules/typescript/bin/tsc'), '-p', app], {
       stdio: 'inherit',
