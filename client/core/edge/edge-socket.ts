@@ -15,6 +15,7 @@ import type {
 } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import {
   CLOSE_CODE_BASE,
+  CLOSE_NORMAL,
   CLOSE_RECONNECTING,
   isDenial,
   REFUSAL,
@@ -47,7 +48,6 @@ export interface EdgeSocketOptions {
   readonly dispatch: (input: EdgeSocketInput) => void
 }
 
-const NORMAL = 1000
 /** The WebSocket close code for a connection that broke or could not be opened. */
 const ABNORMAL = 1006
 
@@ -133,7 +133,7 @@ export class EdgeSocket {
     const { signal } = this.#renewing
     // If the renewal is refused, close the socket at once. The attempt to reconnect then reports the cause.
     const refused = () => {
-      this.#close(NORMAL)
+      this.#close(CLOSE_NORMAL)
       closed({ code: CLOSE_CODE_BASE + REFUSAL['lease-ended'], reason: '' })
     }
     const code = await loadPersistently(
@@ -150,7 +150,7 @@ export class EdgeSocket {
       case 'passRefused':
         return this.edge.refused(effect.pass, effect.challenge)
       case 'closeSocket':
-        return this.#close(effect.isLeaving ? NORMAL : CLOSE_RECONNECTING)
+        return this.#close(effect.isLeaving ? CLOSE_NORMAL : CLOSE_RECONNECTING)
       case 'sendText':
         return this.#send(effect.text)
       case 'sendMessage':

@@ -9,8 +9,20 @@ import { nameOf } from '../base/bytes.ts'
 import type { Random } from '../base/machine-interface.ts'
 import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
 import { NEVER } from '../base/units.ts'
-import { CLOSE_CODE_BASE, KEEP_ALIVE_PING, REFUSAL, type RefusalCode } from '../wire/frame-registry.ts'
-import { LATE_ATTEMPT_MS, PONG_TIMEOUT_MS, RECONNECT_BASE_MS, RECONNECT_MAX_MS } from './limits.ts'
+import {
+  CLOSE_CODE_BASE,
+  CLOSE_NORMAL,
+  KEEP_ALIVE_PING,
+  REFUSAL,
+  type RefusalCode,
+} from '../wire/frame-registry.ts'
+import {
+  LATE_ATTEMPT_MS,
+  NAVIGATION_WAIT_MS,
+  PONG_TIMEOUT_MS,
+  RECONNECT_BASE_MS,
+  RECONNECT_MAX_MS,
+} from './limits.ts'
 
 /** Timeout for the edge to accept a socket. This is twice the time needed to connect on a slow mobile network. */
 export const JOIN_TIMEOUT_MS = 10_000
@@ -338,18 +350,19 @@ export class ReconnectingSocket {
       // A new pass usually helps, so the first retry is immediate.
       if (this.#passRefusals === 1) return this.#obtainPass()
     } else this.#passRefusals = 0
-    this.#interrupted(nowMs)
+    // The edge uses the normal code only to answer a close. We did not ask for this one, so the browser did.
+    this.#interrupted(nowMs, code === CLOSE_NORMAL ? NAVIGATION_WAIT_MS : 0)
   }
 
   /** Schedules the next attempt with backoff. */
-  #interrupted(nowMs: number): void {
+  #interrupted(nowMs: number, extraDelayMs = 0): void {
     if (nowMs >= this.#giveUpAtMs) return this.#end('unreachable')
     if (this.#state === 'joined' && nowMs - this.#joinedAtMs >= STEADY_MS) this.#attempts = 0
     if (this.#attempts === 0) this.#eagerUntilMs = nowMs + RECONNECT_GRACE_MS
     const maxMs = nowMs < this.#eagerUntilMs ? RECONNECT_EAGER_MAX_MS : RECONNECT_MAX_MS
     const capMs = backoffMs(this.#attempts++, RECONNECT_BASE_MS, maxMs)
     this.#state = 'waiting'
-    this.#overAtMs = nowMs + this.#random() * capMs
+    this.#overAtMs = nowMs + extraDelayMs + this.#random() * capMs
     this.#owner.interrupted(nowMs)
     this.#owner.do({ kind: 'interrupted', retryAtMs: this.#overAtMs })
   }

@@ -4,6 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
 import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
 import {
+  NAVIGATION_WAIT_MS,
   PONG_TIMEOUT_MS,
   RECONNECT_BASE_MS,
   RECONNECT_MAX_MS,
@@ -137,6 +138,14 @@ describe('reconnection', () => {
     while (scene.machine.state !== 'connecting') scene.after(1)
     scene.welcomes().after(20_000).closes().after(RECONNECT_BASE_MS)
     expect(scene.machine.state).toBe('connecting')
+  })
+
+  it('does not rejoin from a page that is navigating away, unless the page outlives the navigation', () => {
+    const scene = joined()
+      .closes(1000)
+      .after(NAVIGATION_WAIT_MS - 1)
+    expect(scene.opened).toEqual([1])
+    expect(scene.after(1 + RECONNECT_BASE_MS).opened).toEqual([1, 2])
   })
 
   it('skips the backoff delay when the network changes', () => {
