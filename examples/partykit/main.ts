@@ -21,7 +21,8 @@ const bidButton = $<HTMLButtonElement>('#bid button')
 auction.onmessage = ({ data }) => {
   const { highest, isRefused }: Standing = JSON.parse(data)
   $('#price').textContent = `$${highest.amount}`
-  $('#standing').textContent = `${isRefused ? 'Your bid was refused. ' : ''}Highest bid by ${highest.name}`
+  const standing = highest.amount > 0 ? `Highest bid by ${highest.name}` : 'No bids yet'
+  $('#standing').textContent = `${isRefused ? 'Your bid was refused. ' : ''}${standing}`
   bidButton.disabled = false
 }
 auction.onclose = () => {

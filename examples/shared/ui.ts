@@ -35,7 +35,7 @@ export function lookOf(given: unknown) {
   const name = typeof given === 'string' && given.trim() ? given.trim().slice(0, 30) : 'Guest'
   const animal = Object.keys(ANIMALS).findIndex((word) => name.endsWith(` ${word}`))
   const hash = [...name].reduce((sum, letter) => sum + letter.charCodeAt(0), 0)
-  const color = COLORS[animal >= 0 ? animal : hash % COLORS.length] as string
+  const color = COLORS[hash % COLORS.length] as string
   return { name, color, face: Object.values(ANIMALS)[animal] ?? ([...name][0] as string) }
 }
 
