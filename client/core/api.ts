@@ -350,11 +350,14 @@ export interface Room<Presence extends object = Fields> extends Handle {
    * Shares a media stream with one peer or with the whole room, including peers who join later. Returns a function that stops sharing. The
    * stream's tracks keep running after that.
    *
+   * The call follows the stream, so use its `addTrack` and `removeTrack` to switch cameras or to add video. `metadata` can be anything that a
+   * message can hold, up to 3 kB, and receivers get it with the `media` event.
+   *
    * @throws {WaypostError} `unsupported` if the platform has no WebRTC.
    * @example
    * const stopSharing = room.addMedia(await navigator.mediaDevices.getUserMedia({ audio: true, video: true }))
    */
-  addMedia(stream: MediaStream, options?: { readonly to?: To }): () => void
+  addMedia(stream: MediaStream, options?: { readonly to?: To; readonly metadata?: unknown }): () => void
   /**
    * Adds a listener, and returns a function that removes it.
    *
@@ -389,7 +392,8 @@ export interface RoomEvents<Presence extends object> extends HandleEvents {
    */
   missed(peer: Peer<Presence> | undefined): void
   /**
-   * A peer shares a media stream. `ended` resolves when the peer stops sharing it or leaves.
+   * A peer shares a media stream. `ended` resolves when the peer stops sharing it, removes its last track or leaves. `metadata` is
+   * what the peer passed to `addMedia`, and has not been validated.
    *
    * @example
    * room.on('media', async (stream, { ended }) => {
@@ -399,7 +403,10 @@ export interface RoomEvents<Presence extends object> extends HandleEvents {
    *   video.remove()
    * })
    */
-  media(stream: MediaStream, info: { readonly from: Peer<Presence>; readonly ended: Promise<void> }): void
+  media(
+    stream: MediaStream,
+    info: { readonly from: Peer<Presence>; readonly ended: Promise<void>; readonly metadata: unknown },
+  ): void
 }
 
 /** A peer that can receive messages. The peer has proved that it owns the key behind its id. */

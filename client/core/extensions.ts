@@ -30,8 +30,8 @@ export interface Extensions extends DirectExtensions, SignOutHooks {
     peer: Endpoint,
     limits: { timeoutMs: number; signal?: AbortSignal | undefined },
   ): Promise<number>
-  /** Implements `room.addMedia`. Resolves to a function that stops sharing the stream. */
-  addMedia?(room: Room, stream: MediaStream, to: To | undefined): Promise<() => void>
+  /** Implements `room.addMedia`, with the metadata encoded as CBOR. Resolves to a function that stops sharing the stream. */
+  addMedia?(room: Room, stream: MediaStream, to: To | undefined, metadata: Uint8Array): Promise<() => void>
   /** Returns true while the feature has latency-sensitive traffic that does not pass through the links. */
   hasRealtimeTraffic?(): boolean
   /** Observes each message in a room. `outcome` is the result of sending it, or the route by which it has arrived. */

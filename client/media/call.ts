@@ -5,10 +5,13 @@
 // negotiation").
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { decodeCbor } from '../../protocol/core/base/cbor.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import {
   type Endpoint,
   type FeatureHost,
   type RoomAccess,
+  type To,
   withCurrentRole,
   withLowHostPriority,
 } from '../core/index.ts'
@@ -34,11 +37,19 @@ export interface CallStatus {
   readonly problem?: string
 }
 
+export interface SharedStream {
+  readonly room: RoomAccess
+  readonly stream: MediaStream
+  readonly to: To | undefined
+  /** The application's metadata, encoded as CBOR. */
+  readonly metadata: Uint8Array
+}
+
 interface Signal {
   readonly description?: RTCSessionDescriptionInit
   readonly candidate?: RTCIceCandidateInit
-  /** Maps the id of each stream to the room in which it is shared. */
-  readonly rooms?: Readonly<Record<string, string>>
+  /** Accompanies a description, and lists the sender's streams. The metadata is CBOR in base64url. */
+  readonly streams?: readonly { readonly id: string; readonly room: string; readonly metadata: string }[]
 }
 
 interface RemoteStream {
@@ -51,10 +62,11 @@ export class Call {
   readonly #endpoint: Endpoint
   readonly #host: FeatureHost
   readonly #isPolite: boolean
-  readonly #senders = new Map<MediaStream, readonly RTCRtpSender[]>()
+  readonly #senders = new Map<MediaStream, Set<RTCRtpSender>>()
   readonly #remote = new Map<string, RemoteStream>()
-  #rooms: Readonly<Record<string, string>> = {}
-  #sentRooms: Readonly<Record<string, string>> = {}
+  /** What the endpoint has said about its streams. */
+  #theirStreams: readonly { readonly id: string; readonly room: string; readonly metadata: unknown }[] = []
+  #ourStreams: NonNullable<Signal['streams']> = []
   /** The names of all rooms in which either side has ever shared a stream. */
   readonly #allRooms = new Set<string>()
   #pc: RTCPeerConnection | undefined
@@ -102,17 +114,16 @@ export class Call {
     const pc = this.#create(old.getConfiguration())
     old.close()
     this.#isOffering = false
-    for (const stream of this.#senders.keys()) this.#addTracks(pc, stream)
+    for (const [stream, senders] of this.#senders) {
+      senders.clear()
+      addTracks(pc, stream, senders)
+    }
     return pc
   }
 
-  #addTracks(pc: RTCPeerConnection, stream: MediaStream): void {
-    const senders = stream.getTracks().map((track) => pc.addTrack(track, stream))
-    this.#senders.set(stream, senders)
-  }
-
   async #scaleVideos(): Promise<void> {
-    for (const sender of [...this.#senders.values()].flat()) await scaleVideo(sender, this.#receivers)
+    for (const senders of this.#senders.values())
+      for (const sender of senders) await scaleVideo(sender, this.#receivers)
   }
 
   get status(): CallStatus {
@@ -137,20 +148,25 @@ export class Call {
     )
   }
 
-  /**
-   * Sets the streams to send, each with the name of the room in which it is shared. `receivers` is the total number of endpoints that we
-   * send to.
-   */
-  send(streams: ReadonlyMap<MediaStream, string>, receivers: number): void {
-    this.#sentRooms = Object.fromEntries([...streams].map(([{ id }, room]) => [id, room]))
-    for (const room of streams.values()) this.#allRooms.add(room)
+  /** Sets the streams to send, with their current tracks. `receivers` is the total number of endpoints that we send to. */
+  send(streams: ReadonlyMap<MediaStream, SharedStream>, receivers: number): void {
+    this.#ourStreams = [...streams].map(([{ id }, { room, metadata }]) => ({
+      id,
+      room: room.name,
+      metadata: toBase64url(metadata),
+    }))
+    for (const { room } of this.#ourStreams) this.#allRooms.add(room)
     this.#do(async (pc) => {
       for (const [stream, senders] of this.#senders) {
-        if (streams.has(stream)) continue
-        for (const sender of senders) pc.removeTrack(sender)
-        this.#senders.delete(stream)
+        await replaceOrRemoveTracks(pc, streams.has(stream) ? stream.getTracks() : [], senders)
+        if (!streams.has(stream)) this.#senders.delete(stream)
+        if (this.#isOver) return
       }
-      for (const stream of streams.keys()) if (!this.#senders.has(stream)) this.#addTracks(pc, stream)
+      for (const stream of streams.keys()) {
+        const senders = this.#senders.get(stream) ?? new Set()
+        this.#senders.set(stream, senders)
+        addTracks(pc, stream, senders)
+      }
       this.#receivers = receivers
       await this.#scaleVideos()
     })
@@ -170,7 +186,7 @@ export class Call {
 
   #describe({ localDescription }: RTCPeerConnection): void {
     if (localDescription !== null)
-      this.#signal({ description: localDescription.toJSON(), rooms: this.#sentRooms })
+      this.#signal({ description: localDescription.toJSON(), streams: this.#ourStreams })
   }
 
   #signal(signal: Signal): void {
@@ -181,14 +197,18 @@ export class Call {
   receive(bytes: Uint8Array): void {
     this.#do(
       async (pc) => {
-        const { description, candidate, rooms } = JSON.parse(new TextDecoder().decode(bytes)) as Signal
+        const { description, candidate, streams = [] } = JSON.parse(new TextDecoder().decode(bytes)) as Signal
         if (candidate !== undefined) return pc.addIceCandidate(candidate).catch(() => {}) // The candidate may belong to an offer that we ignored.
         if (description === undefined) return
         const isOffer = description.type === 'offer'
         const isCrossing = isOffer && (this.#isOffering || pc.signalingState !== 'stable')
         if (isCrossing && !this.#isPolite) return
-        this.#rooms = { ...rooms }
-        for (const room of Object.values(this.#rooms)) this.#allRooms.add(room)
+        this.#theirStreams = streams.map(({ id, room, metadata }) => ({
+          id,
+          room,
+          metadata: decodeCbor(fromBase64url(metadata) ?? new Uint8Array())[0],
+        }))
+        for (const { room } of streams) this.#allRooms.add(room)
         if (!isOffer) return pc.setRemoteDescription(description)
         const answering = isCrossing && pc.remoteDescription === null ? this.#replace(pc) : pc
         const sdp = withCurrentRole(description.sdp ?? '', answering)
@@ -216,12 +236,13 @@ export class Call {
   /** Emits the `media` event for new streams, as soon as their sender is a member of the room. */
   announce(): void {
     for (const remote of this.#remote.values()) {
-      const room = this.#host.rooms.get(this.#rooms[remote.stream.id] ?? '')
+      const details = this.#theirStreams.find(({ id }) => id === remote.stream.id)
+      const room = this.#host.rooms.get(details?.room ?? '')
       if (remote.isAnnounced || room === undefined || !this.#isMember(room)) continue
       remote.isAnnounced = true
       const { stream, ended } = remote
       room.emitFrom(this.#endpoint, (listeners, from) =>
-        listeners.emit('media', stream, { from, ended: ended.promise }),
+        listeners.emit('media', stream, { from, ended: ended.promise, metadata: details?.metadata }),
       )
     }
   }
@@ -261,6 +282,35 @@ export class Call {
         if (this.#pc !== undefined && !this.#isOver) await step(this.#pc)
       })
       .catch(failed)
+  }
+}
+
+const isSent = (track: MediaStreamTrack, senders: Iterable<RTCRtpSender>) =>
+  [...senders].some((sender) => sender.track === track)
+
+/** Starts sending the tracks that none of the stream's senders has yet. */
+function addTracks(pc: RTCPeerConnection, stream: MediaStream, senders: Set<RTCRtpSender>): void {
+  for (const track of stream.getTracks()) {
+    if (isSent(track, senders)) continue
+    // `addTrack` throws if we already send the track as part of another stream.
+    if (isSent(track, pc.getSenders())) senders.add(pc.addTransceiver(track, { streams: [stream] }).sender)
+    else senders.add(pc.addTrack(track, stream))
+  }
+}
+
+/** Stops sending whatever is not in `tracks`. A new track of the same kind takes over the sender, which needs no negotiation. */
+async function replaceOrRemoveTracks(
+  pc: RTCPeerConnection,
+  tracks: readonly MediaStreamTrack[],
+  senders: Set<RTCRtpSender>,
+): Promise<void> {
+  for (const sender of senders) {
+    if (tracks.some((track) => track === sender.track)) continue
+    const next = tracks.find((track) => track.kind === sender.track?.kind && !isSent(track, senders))
+    if (next !== undefined) await sender.replaceTrack(next).catch(() => {}) // If the browser refuses, the track gets a new sender.
+    if (sender.track === next) continue
+    pc.removeTrack(sender)
+    senders.delete(sender)
   }
 }
 

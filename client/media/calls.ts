@@ -7,21 +7,16 @@ import {
   belongsTo,
   type Endpoint,
   type FeatureHost,
-  type RoomAccess,
   type To,
   watchNetwork,
 } from '../core/index.ts'
-import { Call } from './call.ts'
+import { Call, type SharedStream } from './call.ts'
 
 /** A peer may see us join a room before we have its list of members. Its signals wait this long for that list, up to this total size. */
 const EARLY_MS_MAX = 30_000
 const EARLY_BYTES_MAX = 256_000
-
-interface SharedStream {
-  readonly room: RoomAccess
-  readonly stream: MediaStream
-  readonly to: To | undefined
-}
+/** How often we look for changed tracks. A `MediaStream` fires no event when a script adds or removes one. */
+const TRACK_CHECK_MS = 100
 
 export class Calls {
   readonly #host: FeatureHost
@@ -45,11 +40,18 @@ export class Calls {
   }
 
   /** Returns a function that stops sharing the stream. */
-  share(room: RoomAccess, stream: MediaStream, to: To | undefined): () => void {
-    const shared = { room, stream, to }
+  share(shared: SharedStream): () => void {
+    let tracks = shared.stream.getTracks()
+    const timer = setInterval(() => {
+      const before = tracks
+      tracks = shared.stream.getTracks()
+      if (tracks.length !== before.length || tracks.some((track) => !before.includes(track)))
+        this.membersChanged()
+    }, TRACK_CHECK_MS)
     this.#shared.add(shared)
     this.membersChanged()
     return () => {
+      clearInterval(timer)
       this.#shared.delete(shared)
       this.membersChanged()
     }
@@ -90,17 +92,18 @@ export class Calls {
   membersChanged(): void {
     const streams = new Map<
       string,
-      { readonly endpoint: Endpoint; readonly rooms: Map<MediaStream, string> }
+      { readonly endpoint: Endpoint; readonly shares: Map<MediaStream, SharedStream> }
     >()
-    for (const { room, stream, to } of this.#shared) {
+    for (const shared of this.#shared) {
+      const { room, stream, to } = shared
       for (const endpoint of room.members) {
         if (to !== undefined && !isTo(endpoint, to)) continue
-        const known = streams.get(endpoint.connectionId) ?? { endpoint, rooms: new Map() }
+        const known = streams.get(endpoint.connectionId) ?? { endpoint, shares: new Map() }
         streams.set(endpoint.connectionId, known)
-        known.rooms.set(stream, room.name)
+        known.shares.set(stream, shared)
       }
     }
-    for (const { endpoint, rooms } of streams.values()) this.#call(endpoint).send(rooms, streams.size)
+    for (const { endpoint, shares } of streams.values()) this.#call(endpoint).send(shares, streams.size)
     for (const [connectionId, call] of this.#calls) {
       if (!streams.has(connectionId)) call.send(new Map(), streams.size)
       if (call.hasLeft || this.#memberships(connectionId).length === 0) this.#end(connectionId, call)

@@ -22,7 +22,8 @@ export function openMedia(waypost: Waypost): void {
     return calls
   })
   host.extend({
-    addMedia: async (room, stream, to) => (await open()).share(accessOf(room, 'addMedia'), stream, to),
+    addMedia: async (room, stream, to, metadata) =>
+      (await open()).share({ room: accessOf(room, 'addMedia'), stream, to, metadata }),
     hasRealtimeTraffic: () => calls?.isActive === true,
   })
   host.rooms.onMembersChange(() => calls?.membersChanged())

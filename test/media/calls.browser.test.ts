@@ -12,6 +12,7 @@ import { LocalEdge } from '../support/local-edge.ts'
 
 interface Received {
   readonly from: string
+  readonly metadata: unknown
   readonly video: HTMLVideoElement
   readonly sound: AnalyserNode
   pictures: number
@@ -42,13 +43,20 @@ async function join(name: string, room: string, relayOnly = false): Promise<Page
       const room = await waypost.join(roomName, { presence: { name } })
       const received: Received[] = []
       const audio = new AudioContext()
-      room.on('media', async (stream, { from, ended }) => {
+      room.on('media', async (stream, { from, ended, metadata }) => {
         const video = document.createElement('video')
         document.body.append(Object.assign(video, { srcObject: stream, autoplay: true }))
         const sound = audio.createAnalyser()
         sound.fftSize = 32_768 // The analyser holds two thirds of a second of audio. The fake microphone beeps once per second.
         audio.createMediaStreamSource(stream).connect(sound)
-        const entry = { from: String(from.presence.name), video, sound, pictures: 0, hasEnded: false }
+        const entry = {
+          from: String(from.presence.name),
+          metadata,
+          video,
+          sound,
+          pictures: 0,
+          hasEnded: false,
+        }
         received.push(entry)
         const count = () => {
           entry.pictures++
@@ -127,6 +135,62 @@ describe('a call', () => {
     }
     await ada.evaluate(() => globalThis.call.room.close())
     for (const page of [bob, eve]) await sees(page, ['Ada ended'])
+  })
+
+  it('follows the tracks of a shared stream, and delivers the metadata of each stream', async () => {
+    const room = newRoom()
+    const [ada, bob] = [await join('Ada', room), await join('Bob', room)]
+    const stream = await ada.evaluateHandle(async () => {
+      const stream = await navigator.mediaDevices.getUserMedia({ audio: true })
+      globalThis.call.room.addMedia(stream)
+      return stream
+    })
+    /** Replaces the video with a picture in one colour, or removes it. */
+    const show = (colour?: string) =>
+      stream.evaluate((stream, colour) => {
+        for (const track of stream.getVideoTracks()) stream.removeTrack(track)
+        if (colour === undefined) return
+        const context = document.createElement('canvas').getContext('2d')!
+        context.fillStyle = colour
+        setInterval(() => context.fillRect(0, 0, 300, 150), 100)
+        stream.addTrack(context.canvas.captureStream().getTracks()[0]!)
+      }, colour)
+    const seen = () =>
+      bob.evaluate(() =>
+        globalThis.call.received.map(({ video, metadata }) => {
+          const context = document.createElement('canvas').getContext('2d')!
+          context.drawImage(video, 0, 0)
+          const brightest = context.getImageData(0, 0, 1, 1).data.findIndex((value) => value > 200)
+          const tracks = (video.srcObject as MediaStream).getVideoTracks().map(({ id }) => id)
+          return { colour: ['red', 'lime', 'blue'][brightest], tracks, metadata }
+        }),
+      )
+    await sees(bob, ['Ada'])
+    await show('red')
+    await expect.poll(seen).toMatchObject([{ colour: 'red' }])
+    const { tracks } = (await seen())[0]!
+    await show('lime')
+    await expect.poll(seen).toEqual([{ colour: 'lime', tracks }])
+    await show()
+    await expect.poll(seen).toMatchObject([{ tracks: [] }])
+    await show('blue')
+    await expect.poll(seen).toMatchObject([{ colour: 'blue' }])
+
+    // The second stream has the same tracks as the first.
+    const metadata = { kind: 'screen', since: new Date(0) }
+    await stream.evaluate(
+      (stream, metadata) => void globalThis.call.room.addMedia(new MediaStream(stream), { metadata }),
+      metadata,
+    )
+    await expect.poll(seen).toMatchObject([{ metadata: undefined }, { colour: 'blue', metadata }])
+    await stream.evaluate((stream) => {
+      for (const track of stream.getTracks()) stream.removeTrack(track)
+    })
+    await sees(bob, ['Ada', 'Ada ended'])
+    await stream.evaluate(async (stream) =>
+      stream.addTrack((await navigator.mediaDevices.getUserMedia({ audio: true })).getTracks()[0]!),
+    )
+    await sees(bob, ['Ada', 'Ada', 'Ada ended'])
   })
 
   it('does not send media that is meant for one peer to the others', async () => {

@@ -39,6 +39,8 @@ import type { RosterPresence } from './roster-presence.ts'
 
 /** Maximum size of a peer's presence data. The data is sent in full with each change, and must fit into the room's roster. */
 const PRESENCE_BYTES_MAX = 960
+/** Maximum size of a media stream's metadata, which is repeated in every offer and answer of a call. */
+const MEDIA_METADATA_BYTES_MAX = 3_000
 
 /** Merges changes into our presence. Throws if they are not an object, or if the result is too large. */
 export function mergePresence<Presence extends object>(
@@ -142,13 +144,16 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
       channel: (name, options) => this.channels.open(name, options, handle),
       addMedia: (stream, options = {}) => {
         handle.signal.throwIfAborted()
-        checkOptions('addMedia', options, ['to'])
+        checkOptions('addMedia', options, ['to', 'metadata'])
+        const metadata = encodeCbor([options.metadata], 'metadata')
+        if (metadata.length > MEDIA_METADATA_BYTES_MAX)
+          throw new RangeError(`addMedia: metadata must have at most ${MEDIA_METADATA_BYTES_MAX} bytes`)
         if (typeof RTCPeerConnection !== 'function')
           throw new WaypostError('unsupported', 'this runtime has no RTCPeerConnection')
         const { to } = options
         const sharing = this.#client
           .loadFeatures()
-          .then((all) => all?.extensions.addMedia?.(room as Room, stream, to))
+          .then((all) => all?.extensions.addMedia?.(room as Room, stream, to, metadata))
         return handle.own(() => void sharing.then((end) => end?.()))
       },
     })
