@@ -706,6 +706,14 @@ export interface MessageInfo<From> {
   readonly sentAt: Date
   /** Set only on a copy of your own message from another tab or device (see `copyToSelf`). It names that message's recipient. */
   readonly to?: Contact | undefined
+  /**
+   * Aborted when a request no longer needs an answer: its sender has cancelled it, timed out or left, or you have left the room or closed
+   * the client. The listener's result is then dropped. For a message from `send()`, it is never aborted.
+   *
+   * @example
+   * search.on('message', async (query, { signal }) => (await fetch('/search', { method: 'POST', body: query, signal })).json())
+   */
+  readonly signal: AbortSignal
 }
 
 /** The events of `channel.on()`. */

@@ -377,6 +377,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
 
   linkEnded(link: PeerLink): void {
     this.streams?.linkEnded(link)
+    this.channels.endpointLeft(link)
   }
 
   /**
@@ -404,6 +405,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     await Promise.all([streams, ...this.#leaving.values()])
     await this.features?.close()
     this.parts.edges.close()
+    this.channels.close(new WaypostError('closed', 'this Waypost is closed', { cause: error }))
     this.links.close()
     // If an enrolled identity conflicts, another user has signed in, who must not inherit its data by replacing it.
     await this.parts.release(error?.code === 'identity-conflict' && this.api.userId ? undefined : error)

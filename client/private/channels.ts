@@ -49,6 +49,7 @@ export class PrivateChannels {
     this.#user = user
     this.#channels = new Channels({
       room: '',
+      cancelsSilently: true, // A cancellation would take the place of a message, and routes carry only a few.
       send: (bytes, options, id) => this.#send(bytes, options, id),
       endpointOf: (to) => recipientOf(this.#addressOf(to), false),
       checkRight: () => {},

@@ -79,7 +79,9 @@ it.for(['relay', 'mailbox'])(
     const afterMs = Date.now()
     const { id } = sending
     expect([await sending, ada.receipts]).toEqual([{ id, via }, []])
-    const expected = [{ text: 'Hi', from: ada.contact, id, via, sentAt: expect.any(Date) }]
+    const expected = [
+      { text: 'Hi', from: ada.contact, id, via, sentAt: expect.any(Date), signal: expect.any(AbortSignal) },
+    ]
     await expect.poll(() => [bob.received, second.received]).toEqual([expected, expected])
     expect(bob.received[0]!.sentAt.getTime()).toBeGreaterThanOrEqual(beforeMs)
     expect(bob.received[0]!.sentAt.getTime()).toBeLessThanOrEqual(afterMs)

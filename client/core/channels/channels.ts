@@ -1,5 +1,6 @@
 // Named channels of one room, or of the client: typed messages, requests with replies, and messages that wait for a listener.
 
+import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -25,7 +26,7 @@ import type {
 import { nowMs, setAlarm, wallClockMs } from '../base/clock.ts'
 import type { OpenHandle } from '../base/handles.ts'
 import { loadFailed, loadPersistently } from '../base/lazy-code.ts'
-import { FAILED, isThenable, Listeners, report } from '../base/listeners.ts'
+import { cancellations, FAILED, isThenable, Listeners, report } from '../base/listeners.ts'
 import { checkChoice, checkOptions } from '../base/options.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { Handling } from '../link/peer-link.ts'
@@ -44,10 +45,22 @@ interface Waiting {
   readonly reject: (error: unknown) => void
 }
 
+/**
+ * A cancellation does not wait for slow listeners, so it can overtake its request. We remember this many of them. A request whose
+ * cancellation has been forgotten is answered as usual.
+ */
+const EARLY_CANCELLATIONS_MAX = 1_000
+
+/** Identifies a peer's request. Without a number, the result is the prefix of all of the endpoint's keys. */
+const keyOf = ({ id, connectionId }: Endpoint, number: unknown = '') => `${id} ${connectionId} ${number}`
+
 /** Matches incoming replies to our requests, and sends our replies to the requests of peers. */
 class Requests {
   readonly #owner: ChannelOwner
   readonly #waiting = new Map<number, Waiting>()
+  /** The requests of peers that still need an answer. */
+  readonly #unanswered = new Map<string, AbortController>()
+  readonly #cancelledEarly = new BoundedMap<string, true>(EARLY_CANCELLATIONS_MAX)
 
   constructor(owner: ChannelOwner) {
     this.#owner = owner
@@ -59,7 +72,10 @@ class Requests {
     { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions,
   ): Promise<unknown> {
     const { promise, resolve, reject } = Promise.withResolvers<unknown>()
-    const timeout = () => reject(new WaypostError('timeout', `request: no answer within ${timeoutMs} ms`))
+    const hint =
+      'Check that the peer listens on a channel with this name, or allow more time with `timeoutMs`.'
+    const timeout = () =>
+      reject(new WaypostError('timeout', `request: no answer within ${timeoutMs} ms`, { hint }))
     const abort = () => reject(new WaypostError('aborted', 'request: aborted', { cause: signal?.reason }))
     const alarm = setAlarm(nowMs() + timeoutMs, timeout)
     signal?.addEventListener('abort', abort)
@@ -67,6 +83,10 @@ class Requests {
     sending.catch(reject)
     try {
       return await promise
+    } catch (error) {
+      if (['aborted', 'timeout'].includes((error as WaypostError).code) && !this.#owner.cancelsSilently)
+        this.#send(endpoint, [null, number])
+      throw error
     } finally {
       alarm.cancel()
       signal?.removeEventListener('abort', abort)
@@ -83,38 +103,74 @@ class Requests {
     else request.reject(new WaypostError('declined', 'request: the listener of the peer threw an error'))
   }
 
+  /** Starts tracking a peer's request, and returns the signal for its listeners. */
+  begin({ endpoint, values }: ReceivedMessage): AbortSignal {
+    const key = keyOf(endpoint, values[3])
+    const controller = new AbortController()
+    if (this.#cancelledEarly.get(key)) controller.abort()
+    else this.#unanswered.set(key, controller)
+    return controller.signal
+  }
+
+  forget({ endpoint, values, signal }: ChannelMessage<unknown>): void {
+    if (signal) this.#unanswered.delete(keyOf(endpoint, values[3]))
+  }
+
+  cancel({ endpoint, values, handling }: ReceivedMessage): void {
+    handling.finish()
+    const key = keyOf(endpoint, values[1])
+    if (this.#unanswered.has(key)) this.#abort(key, 'aborted', 'the peer has stopped waiting for an answer')
+    else this.#cancelledEarly.set(key, true)
+  }
+
+  #abort(key: string, code: WaypostError['code'], problem: string): void {
+    const reason = new WaypostError(code, problem, { hint: 'The request needs no answer.' })
+    cancellations.add(reason)
+    this.#unanswered.get(key)?.abort(reason)
+    this.#unanswered.delete(key)
+  }
+
   /** Replies to a request with the first listener result that is not undefined. */
-  reply({ endpoint, values }: ReceivedMessage, results: readonly unknown[]): void {
+  reply(message: ChannelMessage<unknown>, results: readonly unknown[]): void {
+    const { endpoint, values, signal } = message
+    if (signal?.aborted) return
+    this.forget(message)
     const reply = results.find((result) => result !== undefined && result !== FAILED)
     const hasFailed = reply === undefined && results.includes(FAILED)
-    // We do not know the caller's timeout, so the reply is sent with the maximum timeout that a link allows.
-    const options = { to: endpoint, timeoutMs: LINK_TTL_MS, isUnordered: true }
-    const send = (items: readonly unknown[]) => {
-      const bytes = encodeCbor([this.#owner.room, values[3], ...items], 'reply')
-      if (bytes.length > LINK_MESSAGE_BYTES_MAX - POSITION_BYTES_MAX)
-        throw new WaypostError(
-          'too-large',
-          `the reply has ${bytes.length} bytes, which is more than a message can hold`,
-        )
-      // If the caller is gone, its request has already failed on its side.
-      this.#owner.send(bytes, options).catch(() => this.#owner.dropped('no-such-member'))
-    }
     try {
-      send(hasFailed ? [] : [reply])
+      this.#send(endpoint, hasFailed ? [values[3]] : [values[3], reply])
     } catch (error) {
-      send([]) // The listener returned something that cannot be sent, so the request fails.
+      this.#send(endpoint, [values[3]]) // The listener returned something that cannot be sent, so the request fails.
       report(error)
     }
   }
 
-  endpointLeft({ connectionId }: Endpoint): void {
+  /** Sends a reply or a cancellation. We do not know how long the peer will wait, so it gets the maximum timeout that a link allows. */
+  #send(to: Endpoint, values: readonly unknown[]): void {
+    const bytes = encodeCbor([this.#owner.room, ...values], 'reply')
+    if (bytes.length > LINK_MESSAGE_BYTES_MAX - POSITION_BYTES_MAX)
+      throw new WaypostError(
+        'too-large',
+        `the reply has ${bytes.length} bytes, which is more than a message can hold`,
+      )
+    // If the peer is gone, the request has already ended on its side.
+    this.#owner
+      .send(bytes, { to, timeoutMs: LINK_TTL_MS, isUnordered: true })
+      .catch(() => this.#owner.dropped('no-such-member'))
+  }
+
+  endpointLeft(left: Endpoint): void {
+    const prefix = keyOf(left)
     for (const { endpoint, reject } of this.#waiting.values())
-      if (endpoint.connectionId === connectionId)
+      if (keyOf(endpoint) === prefix)
         reject(new WaypostError('peer-unreachable', 'request: the peer left before it answered'))
+    for (const key of this.#unanswered.keys())
+      if (key.startsWith(prefix)) this.#abort(key, 'peer-unreachable', 'the peer has left')
   }
 
   close(error: WaypostError): void {
     for (const { reject } of this.#waiting.values()) reject(error)
+    for (const key of this.#unanswered.keys()) this.#abort(key, 'closed', error.message)
   }
 }
 
@@ -158,6 +214,7 @@ export function isReservedChannel(name: string): boolean {
  * - a request: channel, id, message, number
  * - a compressed message or request: channel, id, compressed message, number or undefined, true
  * - a reply: number, reply. If the listener failed, only the number is sent.
+ * - the cancellation of a request: null, number
  */
 export class Channels<From extends Contact> {
   readonly #owner: ChannelOwner
@@ -217,19 +274,24 @@ export class Channels<From extends Contact> {
   }
 
   receive(message: ChannelMessage<From>): void {
-    const [channel, id] = message.values
+    const [channel, id, , number] = message.values
     if (typeof channel === 'number') return this.#requests.settle(message)
-    const isWellFormed = typeof channel === 'string' && channel.length <= NAME_LENGTH_MAX
+    if (channel === null && typeof id === 'number') return this.#requests.cancel(message)
+    const isRequest = typeof number === 'number'
+    const isWellFormed =
+      (isRequest || number === undefined) && typeof channel === 'string' && channel.length <= NAME_LENGTH_MAX
     if (!isWellFormed || !(id instanceof Uint8Array) || id.length !== MESSAGE_ID_BYTES)
       return this.#reject(message, 'invalid')
     this.#owner.tracer?.traceMessage?.(channel, id, message.via)
     if (isReservedChannel(channel) && !this.byName.has(channel)) return this.#reject(message, 'invalid')
     const named = this.admit(channel, message.from)
-    if (named === undefined) this.#reject(message, 'overloaded')
-    else named.receive(message)
+    if (named === undefined) return this.#reject(message, 'overloaded')
+    if (isRequest) message.signal = this.#requests.begin(message)
+    named.receive(message)
   }
 
   #reject(message: ChannelMessage<From>, reason: Rejection): void {
+    this.#requests.forget(message)
     reject(this.#owner, message, reason)
     if (reason === 'overloaded') this.#owner.overflowed?.(message)
   }
@@ -243,7 +305,7 @@ export class Channels<From extends Contact> {
     return this.#channel(name)
   }
 
-  /** Rejects requests that the endpoint has not answered. */
+  /** Ends the unanswered requests to and from the endpoint. */
   endpointLeft(endpoint: Endpoint): void {
     this.#requests.endpointLeft(endpoint)
   }
@@ -490,6 +552,8 @@ class NamedChannel<From> {
   #deliver(message: ChannelMessage<From>, value: unknown): void {
     const { from, to, via, values, handling } = message
     const id = values[1] as Uint8Array
+    let { signal } = message
+    if (signal?.aborted) return handling.finish()
     handling.accept()
     const results = this.listeners.emit('message', value, {
       from,
@@ -497,6 +561,11 @@ class NamedChannel<From> {
       to,
       id: toBase64url(id),
       sentAt: new Date(id.slice(SENT_AT_OFFSET).reduce((ms, byte) => ms * 256 + byte)),
+      // Few listeners of plain messages read the signal, so theirs is created on demand.
+      get signal() {
+        signal ??= new AbortController().signal
+        return signal
+      },
     })
     const isRequest = values[3] !== undefined
     if (!isRequest && !results.some(isThenable)) return handling.finish()

@@ -24,6 +24,8 @@ export interface ChannelOwner {
   readonly extraSendOptions?: readonly string[]
   /** True if reliable messages ask their receiver for receipts. */
   readonly wantsReceipts?: boolean
+  /** True if a peer is not notified when we stop waiting for its reply. */
+  readonly cancelsSilently?: boolean
   /** Only rooms have this, because the client's own channels carry mail, which must not be traced. */
   readonly tracer?: Pick<Extensions, 'traceMessage'> | undefined
   /** Once this is true, messages are neither delivered nor acknowledged, so a transport that stores them still has them after a restart. */
@@ -68,6 +70,8 @@ export interface ChannelMessage<From> extends ReceivedMessage {
   readonly from: From
   /** Set on a copy of a message that our own identity has sent to this recipient. */
   readonly to?: Contact | undefined
+  /** `Channels` sets this on a request. It is aborted when the request no longer needs an answer. */
+  signal?: AbortSignal
 }
 
 /** Returns undefined if the bytes are not a valid message. */

@@ -437,6 +437,9 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
       return reject(this, message, 'not-allowed')
     member.receivedAtMs = nowMs()
     this.channels.receive({ ...message, from: member.peer })
+    // A member's last requests can arrive after it has left.
+    if (message.values[3] !== undefined && !this.#isMember(member.endpoint.connectionId))
+      this.channels.endpointLeft(member.endpoint)
   }
 
   overflowed({ endpoint, position }: ReceivedMessage): void {

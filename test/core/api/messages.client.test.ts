@@ -4,8 +4,9 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import type { Room, Waypost } from '../../../client/index.ts'
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
+import { clientOf } from '../../../client/core/client.ts'
+import type { Channel, Room, Waypost } from '../../../client/index.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { LINK_QUEUE_MESSAGES_MAX, LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
@@ -258,6 +259,94 @@ describe('a request', () => {
     await bob.close()
     expect(await asking).toBe('peer-unreachable')
   })
+})
+
+describe('the signal of a request’s listener', () => {
+  /** Resolves to the signal of the first request. The listener rejects when it is aborted, which must not be an uncaught error. */
+  const signalOn = (channel: Pick<Channel, 'on'>) =>
+    new Promise<AbortSignal>((resolve) =>
+      channel.on('message', (_, { signal }) => {
+        resolve(signal)
+        return setTimeout(600_000, undefined, { signal })
+      }),
+    )
+
+  it.for(['room', 'client'])(
+    'is aborted when the sender cancels on a %s’s channel, even if the window is full',
+    async (kind) => {
+      const { ada, bob, clients } = await pair()
+      const [sender, receiver] = kind === 'room' ? [ada, bob] : clients
+      const abort = new AbortController()
+      const asking = codeOf(
+        sender
+          .channel('quiz')
+          .request(new Uint8Array(LINK_WINDOW_BYTES), { to: clients[1].id, signal: abort.signal }),
+      )
+      const signal = await signalOn(receiver.channel('quiz'))
+      expect(signal.aborted).toBe(false)
+      abort.abort()
+      expect(await asking).toBe('aborted')
+      await expect.poll(() => signal.reason?.code).toBe('aborted')
+    },
+  )
+
+  it('is aborted when the request times out', async () => {
+    const { ada, bob } = await pair()
+    let signal: AbortSignal | undefined
+    void signalOn(bob.channel('quiz')).then((first) => {
+      signal = first
+    })
+    // On a slow machine, a request can expire before it has arrived.
+    for (let timeoutMs = 100; signal === undefined; timeoutMs *= 2)
+      expect(await codeOf(ada.channel('quiz').request(1, { to: ada.peers[0]!, timeoutMs }))).toBe('timeout')
+    await expect.poll(() => signal?.reason?.code).toBe('aborted')
+  })
+
+  it.for(['room', 'client'])('is aborted on both sides when a %s closes', async (kind) => {
+    const { ada, bob, clients } = await pair()
+    const sides = kind === 'room' ? [ada, bob] : clients
+    const asking = sides.map((side, i) => codeOf(side.channel('quiz').request(1, { to: clients[1 - i]!.id })))
+    const signals = await Promise.all(sides.map((side) => signalOn(side.channel('quiz'))))
+    await sides[0]!.close()
+    const { links } = clientOf(clients[1])
+    if (kind === 'client') links.end(links.all.get(clients[0].connectionId)!) // Skips the grace period.
+    expect(await Promise.all(asking)).toEqual(['closed', 'peer-unreachable'])
+    expect(signals.map(({ reason }) => reason?.code)).toEqual(['closed', 'peer-unreachable'])
+  })
+
+  it('is not aborted once the request has been answered, or for a plain message', async () => {
+    const { ada, bob } = await pair()
+    const signals: AbortSignal[] = []
+    bob.channel('quiz').on('message', (_, { signal }) => signals.push(signal))
+    await ada.channel('quiz').send(1)
+    await ada.channel('quiz').request(2, { to: ada.peers[0]! })
+    await bob.close()
+    expect(signals.map(({ aborted }) => aborted)).toEqual([false, false])
+  })
+
+  it.for(['in order', 'overtaken', 'forged'])(
+    'keeps a cancelled request from being delivered, unless another peer cancelled it (%s)',
+    async (how) => {
+      const { ada, bob, name, clients } = await pair()
+      const { channels } = clientOf(clients[1]).views.get(name)!
+      const receive = vi.spyOn(channels, 'receive').mockImplementation(() => {})
+      const [abort, to] = [new AbortController(), ada.peers[0]!]
+      void codeOf(ada.channel('quiz').request('old', { to, signal: abort.signal }))
+      await expect.poll(() => receive.mock.calls.length).toBe(1)
+      abort.abort()
+      await expect.poll(() => receive.mock.calls.length).toBe(2)
+      const messages = receive.mock.calls.flat()
+      receive.mockRestore()
+      if (how === 'overtaken') messages.reverse()
+      if (how === 'forged')
+        messages[1] = { ...messages[1]!, endpoint: { id: STRANGER, connectionId: clients[0].connectionId } }
+      for (const message of messages) channels.receive(message)
+      const heard: unknown[] = []
+      bob.channel('quiz').on('message', (text) => heard.push(text))
+      await ada.channel('quiz').request('new', { to })
+      expect(heard).toEqual(how === 'forged' ? ['old', 'new'] : ['new'])
+    },
+  )
 })
 
 describe('closing', () => {
