@@ -326,6 +326,8 @@ export interface Room<Presence extends object = Fields> extends Handle {
   readonly name: string
   /** All other peers in the room. Each change produces a new array. */
   readonly peers: readonly Peer<Presence>[]
+  /** Your own claims in this room, which the other peers see as `peer.claims`. Undefined if your server has set none. */
+  readonly claims: Readonly<Claims> | undefined
   /** Your own presence, which all other peers see. Each field is optional, because it may not have been set yet. */
   readonly presence: Partial<Presence>
   /**
@@ -679,20 +681,20 @@ export interface RoomChannel<Message = unknown, Reply = unknown, From = Contact>
    */
   send(message: Message, options?: SendOptions & { readonly to?: To }): Promise<Receipt>
   /**
-   * Offers a file to one peer, and resolves when the peer has all of it.
-   *
-   * @example
-   * await files.sendFile(file, { to: peer, onProgress: (fraction) => console.log(fraction) })
-   */
-  sendFile(file: Blob, options: FileOptions & { readonly to: To }): Promise<void>
-  /**
    * Offers a file to everyone in the room, and resolves with one result for each peer. A peer that fails does not make the call reject.
    *
    * @example
    * const results = await files.sendFile(photo, { metadata: { album: 'Rome' } })
    * for (const { to, error } of results) if (error) console.log(`${to.id} did not get it: ${error.message}`)
    */
-  sendFile(file: Blob, options?: RoomFileOptions): Promise<FileResult[]>
+  sendFile(file: Blob, options?: RoomFileOptions & { readonly to?: never }): Promise<FileResult[]>
+  /**
+   * Offers a file to one peer, and resolves when the peer has all of it.
+   *
+   * @example
+   * await files.sendFile(file, { to: peer, onProgress: (fraction) => console.log(fraction) })
+   */
+  sendFile(file: Blob, options: FileOptions & { readonly to: To }): Promise<void>
 }
 
 /** The second argument of a `message` listener, which describes the sender and the delivery. */

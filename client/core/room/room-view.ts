@@ -134,6 +134,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
         view.#peers ??= [...view.#listed].map(({ peer }) => peer)
         return handle.signal.aborted ? none : view.#peers
       },
+      get claims() {
+        return view.#active.connection.machine.roster.access.get(view.#client.parts.identity.connectionId)
+          ?.claims
+      },
       get presence() {
         return view.#presence
       },

@@ -216,9 +216,11 @@ class Encoder {
   #refusal(value: unknown, problem: string): TypeError {
     const path = [...this.#parents, value]
     const steps = path.slice(1).map((child, i) => stepTo(path[i] as object, child))
-    return new TypeError(
-      `${this.#name}${steps.join('')} ${problem}. Send text, numbers, bytes, Date, Map, Set, plain objects and arrays.`,
-    )
+    const advice =
+      value instanceof Blob
+        ? 'Send a file with `sendFile`'
+        : 'Send text, numbers, bytes, Date, Map, Set, plain objects and arrays'
+    return new TypeError(`${this.#name}${steps.join('')} ${problem}. ${advice}.`)
   }
 }
 

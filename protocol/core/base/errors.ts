@@ -18,7 +18,8 @@ export const HINTS = {
   quota: 'Try again after 00:00 UTC, or ask the operator of the edge to raise the quota.',
   'too-large': 'Send large data with `sendFile` or `open`.',
   'queue-full': 'Await each `send` before the next.',
-  'peer-unreachable': 'Only `waypost.channel().send` reaches offline peers, and both need an `identity`.',
+  'peer-unreachable':
+    'Try again when the peer is back. Only mail (`waypost.channel().send` with an `identity`) waits for it.',
   declined: 'The peer rejected the request, or could not answer it.',
   'storage-failed': 'Check that the disk has space and that storage is permitted. `cause` has the details.',
   unverified: 'A peer sent data that failed verification. Ask another peer.',

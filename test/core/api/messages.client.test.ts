@@ -102,6 +102,8 @@ describe('a message', () => {
         loosely(() => {}),
       ),
     ).toThrow("Did you mean 'message'?")
+    await expect(chat.send({ photo: new Blob() })).rejects.toThrow('`sendFile`')
+    expect(() => ada.addMedia(loosely({}), { metadata: 'x'.repeat(3_000) })).toThrow('at most 3000 bytes')
     expect(() => ada.channel('')).toThrow(RangeError)
     expect(() => ada.channel('chat', { compress: loosely('no') })).toThrow('compress must be a boolean')
     expect(() => ada.channel('waypost/presence-key')).toThrow(/reserved/)

@@ -34,6 +34,12 @@ async function useTypes(waypost: Waypost): Promise<void> {
   chat.on('message', (text) => lines.push(text))
   chat.on('message', async (text, { from }) => void (await chat.send(text, { to: from })))
 
+  const toPeer = { to: 'bciq', timeoutMs: 1_000 }
+  expectTypeOf(await chat.sendFile(new Blob(), toPeer)).toBeVoid()
+  expectTypeOf(await chat.sendFile(new Blob())).toBeArray()
+  // The compiler explains a mismatch with the last overload, which must therefore be the one that takes `to`.
+  expectTypeOf<ReturnType<typeof chat.sendFile>>().toEqualTypeOf<Promise<void>>()
+
   const sum = room.channel<[number, number], number>('sum')
   sum.on('message', ([a, b]) => a + b)
   expectTypeOf(sum.on<'message'>)
