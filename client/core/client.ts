@@ -43,6 +43,7 @@ import {
 } from './channels/messages.ts'
 import type { StreamHandler, Streams } from './channels/stream-router.ts'
 import type { ClientParts } from './client-parts.ts'
+import { foreignIdentityError } from './edge/socket-error.ts'
 import { type ClientFeatures, ROUTER_OPTIONS } from './extensions.ts'
 import { Links, type LinksListener } from './link/links.ts'
 import type { Handling, PeerLink } from './link/peer-link.ts'
@@ -111,6 +112,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     ]
     parts.edges.events.add('moved', () => this.#networkChanged('moved'))
     parts.edges.events.add('online', this.#statusChanged)
+    parts.edges.events.add('wrongUser', () => this.close(foreignIdentityError()))
     if (parts.tokens) parts.tokens.onChange = this.#statusChanged
     parts.edges.events.add('outage', () => void this.loadFeatures()) // A feature may know of other edges to fail over to.
     const close = () => this.close()

@@ -83,7 +83,19 @@ it('asks for the secret again after a wrong one, but never gives an enrolled ide
   const identity = { name: ada, secret: () => Promise.reject(new Error('must not be called')) }
   for (let attempt = 0; attempt < 2; attempt++) {
     const intruder = await openUser(edge.url, bob, 2, { identity })
-    await expect(listDevices(intruder)).rejects.toThrow('another user')
-    await intruder.close()
+    const [code] = await Promise.all([closeCodeOf(intruder), codeOf(intruder.join(newRoom()))])
+    expect(code).toBe('identity-conflict')
   }
+})
+
+it('closes an open client once its tokens are for another user, and keeps its identity', async () => {
+  const ada = newUser('ada')
+  let userId = ada
+  const waypost = await openUser(edge.url, ada, 1, { token: () => withAccess({ userId }).token() })
+  const room = await waypost.join(newRoom())
+  userId = newUser('bob')
+  const [code] = await Promise.all([closeCodeOf(waypost), codeOf(waypost.join(newRoom()))])
+  expect([code, room.state, room.error?.code]).toEqual(['identity-conflict', 'closed', 'identity-conflict'])
+  const identity = { name: ada, secret: () => Promise.reject(new Error('must not be called')) }
+  await (await openUser(edge.url, ada, 1, { identity })).join(newRoom())
 })

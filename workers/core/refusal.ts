@@ -42,7 +42,6 @@ const SOCKET_CODES: Readonly<Record<string, RefusalCode>> = {
   unavailable: 'edge-busy',
   disabled: 'not-allowed',
   'network-denied': 'not-allowed',
-  'identity-foreign': 'not-allowed',
   'too-many-devices': 'not-allowed',
   'token-stale': 'not-allowed',
   'host-denied': 'forbidden',

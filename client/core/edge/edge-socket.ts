@@ -187,6 +187,8 @@ export class EdgeSocket {
   stop(reason?: string): void {
     this.#disconnected()
     this.#admission?.abort()
+    const { edges } = this.#options
+    if (reason === 'identity-foreign' && edges.configured.includes(this.edge)) edges.events.emit('wrongUser')
     if (reason === 'not-allowed' && this.#work !== undefined && this.#closeError instanceof WaypostError)
       this.edge.rejections.set(this.#work, this.#closeError)
   }

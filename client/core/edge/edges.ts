@@ -12,6 +12,8 @@ export interface EdgeEvents {
   moved(): void
   /** A socket has failed, and none of the configured edges is known to work. */
   outage(): void
+  /** A configured edge has refused a socket, because the token is not for the user who owns this identity. */
+  wrongUser(): void
   /** A socket has opened or closed. `hadFailed` is true if there was an outage before this event. */
   online(isOnline: boolean, hadFailed: boolean): void
 }
@@ -27,7 +29,7 @@ export class Edges {
   failover: Failover | undefined
   /** What `status()` shows if peers have recommended other edges, but failover has not been loaded. */
   statusBeforeFailover: readonly EdgeStatus[] | undefined
-  readonly events = new Listeners<EdgeEvents>('edges', ['moved', 'outage', 'online'])
+  readonly events = new Listeners<EdgeEvents>('edges', ['moved', 'outage', 'online', 'wrongUser'])
   /** True from an `outage` event until an edge accepts a socket. */
   hasOutage = false
   #openSockets = 0

@@ -22,7 +22,13 @@ export function deviceError(cause: unknown): WaypostError {
   return new WaypostError('unsupported', `could not prepare the connection: ${cause}`, { cause, hint })
 }
 
+export function foreignIdentityError(): WaypostError {
+  const hint = 'Connect again with the identity of the user who is signed in.'
+  return new WaypostError('identity-conflict', 'this identity belongs to another user', { hint })
+}
+
 export function roomErrorOf(reason: EndReason, room: string, cause: unknown, edge: URL): WaypostError {
+  if (reason === 'identity-foreign') return foreignIdentityError()
   const known = cause instanceof WaypostError ? cause : undefined
   const isTemporary = known?.code === 'edge-unreachable' || known?.code === 'quota'
   if (reason === 'unreachable' && isTemporary) return known

@@ -113,6 +113,7 @@ export type SocketEnd =
   | 'forbidden'
   | 'not-allowed'
   | 'identity-replaced'
+  | 'identity-foreign'
   | 'device-removed'
   | 'bad-request'
   | 'too-large'
@@ -147,6 +148,7 @@ const FINAL: readonly (RefusalCode | undefined)[] = [
   'forbidden',
   'not-allowed',
   'identity-replaced',
+  'identity-foreign',
   'device-removed',
   'bad-request',
   'too-large',
