@@ -64,6 +64,8 @@ export class ActiveRoom {
   #isReplaced = false
   /** Number of `join()` calls that are waiting for us to enter the room. */
   #waiting = 0
+  /** When the password's key was ready. The edge is not contacted before that. */
+  #derivedAtMs = Number.POSITIVE_INFINITY
 
   constructor(name: string, timeoutMs: number, owner: RoomOwner, password?: string) {
     this.name = name
@@ -95,6 +97,9 @@ export class ActiveRoom {
     else
       import('./password-filter.ts')
         .then((code) => code.joinWithPassword(this, this.#owner), loadFailed)
+        .then(() => {
+          this.#derivedAtMs = nowMs()
+        })
         .catch((error) => this.fail(error))
   }
 
@@ -144,7 +149,7 @@ export class ActiveRoom {
         }),
       )
     const alarm = Number.isFinite(timeoutMs)
-      ? setAlarm(nowMs() + timeoutMs, () => giveUp(this.#timeoutError()))
+      ? setAlarm(nowMs() + timeoutMs, () => giveUp(this.#timeoutError(timeoutMs)))
       : undefined
     this.#waiting++
     signal?.addEventListener('abort', abort)
@@ -153,9 +158,12 @@ export class ActiveRoom {
     return promise
   }
 
-  #timeoutError(): WaypostError {
+  #timeoutError(timeoutMs: number): WaypostError {
     const { listener, problem, edge } = this.connection
-    return listener.delayError ?? roomErrorOf('unreachable', this.name, problem, edge)
+    if (listener.delayError) return listener.delayError
+    if (this.password && !problem && nowMs() - this.#derivedAtMs < timeoutMs / 2)
+      return new WaypostError('timeout', `preparing the password of '${this.name}' took too long`)
+    return roomErrorOf('unreachable', this.name, problem, edge)
   }
 
   /** Leaves the room once our last messages have been delivered and `sending` has settled, or after one second at the latest. */

@@ -133,13 +133,13 @@ describe('a message', () => {
 
   it('is refused when the send queue is full, and all queued sends settle when the client closes', {
     tags: ['slow'],
-    timeout: 30_000,
+    timeout: 180_000, // Filling the real queue takes seconds of CPU time, which a busy machine stretches many times over.
   }, async () => {
     const { ada, clients } = await pair()
     const chat = ada.channel('chat')
-    // Together the messages exceed the flow-control window, so they wait in the queue.
-    const codes = Array.from({ length: LINK_QUEUE_MESSAGES_MAX + 2_000 }, () =>
-      codeOf(chat.send('x'.repeat(2_000))),
+    // The first message fills the flow-control window, and nothing is acknowledged during this turn, so the others wait in the queue.
+    const codes = Array.from({ length: LINK_QUEUE_MESSAGES_MAX + 1 }, (_, i) =>
+      codeOf(chat.send(i === 0 ? new Uint8Array(2 * LINK_WINDOW_BYTES) : i, { timeoutMs: 600_000 })),
     )
     expect(await codes.at(-1)).toBe('queue-full')
     await clients[0].close()

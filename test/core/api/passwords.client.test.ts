@@ -1,7 +1,7 @@
 // Tests room passwords with Node clients and a real edge. Also tests messages from peers that are linked to the client but are not in any
 // room that the application has joined.
 
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { clientOf } from '../../../client/core/client.ts'
 import { hostOf } from '../../../client/core/host/feature-registry.ts'
 import type { Channel, Room, Waypost } from '../../../client/index.ts'
@@ -135,10 +135,31 @@ describe('room passwords', { timeout: 90_000 }, () => {
     tags: ['slow'],
   }, async () => {
     const name = newRoom()
-    await attack(name)
+    const silent = await attack(name)
     const waypost = await openClient(edge.url)
-    await waypost.join(newRoom())
-    expect(await codeOf(waypost.join(name, { password, timeoutMs: 4_000 }))).toBe('timeout')
+    const abort = new AbortController()
+    const patient = codeOf(waypost.join(name, { password, timeoutMs: 80_000, signal: abort.signal }))
+    // The timed call starts after the challenge, because deriving the key can take any amount of time.
+    await expect
+      .poll(() => clientOf(waypost).rooms.get(name)?.connection.machine.state, { timeout: 80_000 })
+      .toBe('joined')
+    await expect(waypost.join(name, { password, timeoutMs: 3_000 })).rejects.toMatchObject({
+      code: 'timeout',
+      message: expect.stringContaining('did not confirm the password'),
+    })
+    abort.abort()
+    expect(await patient).toBe('aborted')
+    await nextSignal(silent, 'challenge')
+  })
+
+  it('do not blame the edge if join() times out while the key is being derived', async () => {
+    const waypost = await openClient(edge.url)
+    const derive = vi.spyOn(crypto.subtle, 'deriveBits').mockReturnValue(new Promise(() => {}))
+    onTestFinished(() => derive.mockRestore())
+    await expect(waypost.join(newRoom(), { password, timeoutMs: 100 })).rejects.toMatchObject({
+      code: 'timeout',
+      message: expect.stringContaining('preparing the password'),
+    })
   })
 
   it('prevent a peer that is linked through another room from sending or receiving the protected room’s messages', {
