@@ -4,9 +4,9 @@ import { readdirSync } from 'node:fs'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { identitiesIn } from '../../client/core/identity/identity-manager.ts'
 import { listDevices, removeDevice } from '../../client/users/api.ts'
-import { codeOf, openClient } from '../support/clients.ts'
+import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
-import { CLOSED } from '../support/tokens.ts'
+import { CLOSED, withAccess } from '../support/tokens.ts'
 import { closeCodeOf, deviceDirectory, newUser, openUser, withOutage } from '../support/users.ts'
 
 let edge: LocalEdge

@@ -216,10 +216,9 @@ class Encoder {
   #refusal(value: unknown, problem: string): TypeError {
     const path = [...this.#parents, value]
     const steps = path.slice(1).map((child, i) => stepTo(path[i] as object, child))
-    const advice =
-      value instanceof Blob
-        ? 'Send a file with `sendFile`'
-        : 'Send text, numbers, bytes, Date, Map, Set, plain objects and arrays'
+    const advice = / (Blob|File)$/.test(problem)
+      ? 'Send a file with `sendFile`'
+      : 'Send text, numbers, bytes, Date, Map, Set, plain objects and arrays'
     return new TypeError(`${this.#name}${steps.join('')} ${problem}. ${advice}.`)
   }
 }

@@ -73,6 +73,7 @@ const CODES_EVER = {
     24: 'token-expired',
     25: 'identity-replaced',
     26: 'device-removed',
+    27: 'identity-foreign',
     30: 'quota',
   },
   left: { 1: 'closed', 2: 'lost', 3: 'vanished', 4: 'expelled', 5: 'revoked' },
