@@ -713,6 +713,7 @@ export interface MessageInfo<From> {
    * the client. The listener's result is then dropped. For a message from `send()`, it is never aborted.
    *
    * @example
+   * const search = room.channel<string>('search')
    * search.on('message', async (query, { signal }) => (await fetch('/search', { method: 'POST', body: query, signal })).json())
    */
   readonly signal: AbortSignal

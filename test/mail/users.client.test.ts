@@ -151,7 +151,11 @@ it('all devices of both users see a conversation, and receipts reach the device 
     texts.map((text) => laptop.dm.send(text, { to: bob.user, copyToSelf: true })),
   )
   await expect.poll(bob.texts).toEqual(texts)
-  const copies = bob.received.map((message) => ({ ...message, to: bob.contact }))
+  const copies = bob.received.map((message) => ({
+    ...message,
+    signal: expect.any(AbortSignal),
+    to: bob.contact,
+  }))
   await expect.poll(() => [phone.received, tab.received]).toEqual([copies, copies])
   await expect.poll((await open(bobId, 2)).texts).toEqual(texts)
   await phone.dm.send('four', { to: bob.waypost.id, copyToSelf: true })
