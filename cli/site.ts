@@ -47,6 +47,8 @@ const RULES_MAX = 50
 const HINTS_MAX = 10
 /** Larger files are not precached for offline use, because every visitor would have to download them. */
 const OFFLINE_FILE_BYTES_MAX = 2 * 1024 * 1024
+/** Code has a higher limit, because the page may not start without it. */
+const OFFLINE_CODE_BYTES_MAX = 8 * 1024 * 1024
 
 /** Matches the content hash that bundlers put before a file extension: eight base64url characters, or at least eight hex digits. */
 const HASH = /[.-]([\w-]{8}|[\da-f]{8,})(?:\.[a-z\d]+)+$/
@@ -71,7 +73,9 @@ export function prepareSite(source: string, target: string): void {
   if (files.includes('/sw.js') || !files.includes('/index.html')) return
   const hashed = files.filter((file) => folders.some((folder) => file.startsWith(folder)))
   const isPrecached = (file: string) =>
-    !/\.(map|html)$/.test(file) && statSync(join(target, file)).size <= OFFLINE_FILE_BYTES_MAX
+    !/\.(map|html)$/.test(file) &&
+    statSync(join(target, file)).size <=
+      (/\.(m?js|wasm)$/.test(file) ? OFFLINE_CODE_BYTES_MAX : OFFLINE_FILE_BYTES_MAX)
   const others = preloadsOf(read('/index.html'), '/index.html', files)
     .map(({ file }) => file)
     .filter((file) => !hashed.includes(file))

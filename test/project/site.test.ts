@@ -53,6 +53,17 @@ it("keeps the application's sw.js and cache rules, and does not publish hidden f
   expect(prepared({ ...own, '.env': 'SECRET=1', 'assets/index-B4x_9Qz1.js': '' })).toEqual(own)
 })
 
+it.each([
+  ['wasm', 4, true],
+  ['js', 4, true],
+  ['wasm', 9, false],
+  ['png', 4, false],
+])('decides whether sw.js stores a .%s file of %i MB: %s', (extension, megabytes, isStored) => {
+  const file = `assets/a-B4x_9Qz1.${extension}`
+  const site = prepared({ 'index.html': '', [file]: 'x'.repeat(megabytes * 2 ** 20) })
+  expect(site['sw.js']?.includes(file)).toBe(isStored)
+})
+
 it('changes sw.js when a script without a content hash changes', () => {
   const workerWith = (script: string) =>
     prepared({ 'index.html': '<script src="a.js"></script>', 'a.js': script })['sw.js']
