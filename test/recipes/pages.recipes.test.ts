@@ -4,11 +4,13 @@ import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { createIdentitySecret, createToken } from '../../client/token.ts'
+import { openTopic } from '../../client/topics/index.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { newRoom, openClient } from '../support/clients.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
-import { buildForServer, serveRecipe } from './vite-app.ts'
+import { buildForServer, serveRecipe, serveRecipeUnbuilt } from './vite-app.ts'
 
 /** Each page defines `mountChat(roomName)`, whose result can change that prop and unmount the component. */
 const FRAMEWORKS = [
@@ -192,21 +194,101 @@ describe.each(FRAMEWORKS)('the $recipe component', { tags: ['slow'] }, ({ recipe
   })
 })
 
-it.each(['automerge', 'tinybase'])(
-  'the %s page shares its counter, and stores it',
-  { tags: ['slow'] },
-  async (recipe) => {
-    const app = await serveRecipe(recipe, "import './main.ts'")
+it('a Vue component waits for the login, follows a topic, and unsubscribes', { tags: ['slow'] }, async () => {
+  const secret = crypto.randomUUID()
+  const closed = await LocalEdge.start({ vars: { TOKEN_SECRET: secret } })
+  onTestFinished(() => closed.stop())
+  const script = `import { createApp } from 'vue'
+    import Score from './Score.vue'
+    import { connectAs } from './client'
+    Object.assign(globalThis, { connectAs, app: createApp(Score), edgeUrl: '${closed.url}' })
+    app.mount(document.body)`
+  const app = await serveRecipe('vue', script)
+  onTestFinished(app.close)
+  const page = await open(app.url)
+  await page.route('**/api/*', (route) => route.fulfill({ status: 401 }))
+  expect(await page.evaluate("connectAs('ada').catch((error) => error.code)")).toBe('not-allowed')
+  await page.route('**/api/*', async (route) => {
+    const create = route.request().url().endsWith('token') ? createToken : createIdentitySecret
+    await route.fulfill({ body: await create(secret, { userId: 'ada' }) })
+  })
+  await page.evaluate("connectAs('ada')")
+  const bob = await openClient(closed.url, { token: () => createToken(secret, { userId: 'bob' }) })
+  const topic = await openTopic(bob, 'score')
+  await expect.poll(() => topic.size).toBe(2)
+  await topic.send('1:0')
+  await shows(page, 'output', '1:0')
+  await page.evaluate('app.unmount()')
+  await expect.poll(() => topic.size).toBe(1)
+})
+
+const MAIN = "import './main.ts'"
+const counts = (page: Page, clicks: number) => shows(page, 'button', `Clicks: ${clicks}`)
+
+describe('the Automerge page', { tags: ['slow'] }, () => {
+  it('shares its counter, starts without the edge, and waits for an author who is offline', async () => {
+    const app = await serveRecipe('automerge', MAIN)
     onTestFinished(app.close)
     const ada = await open(app.url)
     await ada.click('button')
-    const bob = await open(ada.url())
-    await shows(bob, 'button', 'Clicks: 1')
+    const url = ada.url()
+    const bob = await open(url)
+    await counts(bob, 1)
     await Promise.all([ada.click('button'), bob.click('button')])
-    for (const page of [ada, bob]) await shows(page, 'button', 'Clicks: 3')
-    await bob.goto('about:blank')
-    await ada.reload()
+    for (const page of [ada, bob]) await counts(page, 3)
+    for (const page of [bob, ada]) await page.goto('about:blank')
+
+    const eve = await open(url)
+    await shows(eve, 'p', 'connected', expect.stringContaining('Waiting'))
+    proxy.refuse()
+    await ada.goto(url)
     // Automerge delays saving, so the last clicks may not have been stored yet.
     await shows(ada, 'button', expect.stringMatching(/^Clicks: [123]$/))
-  },
-)
+    await ada.clock.fastForward(31_000)
+    await shows(ada, 'p', expect.stringMatching(/could not connect|no answer/))
+    await eve.clock.fastForward(61_000)
+    proxy.recover()
+    await shows(eve, 'button', await ada.textContent('button'))
+  })
+
+  it("starts under Vite's development server", async () => {
+    const app = await serveRecipeUnbuilt('automerge', MAIN)
+    onTestFinished(app.close)
+    await counts(await open(app.url), 0)
+  })
+})
+
+describe('the TinyBase page', { tags: ['slow'] }, () => {
+  it('merges first writes that were made offline, and reaches a newcomer when nobody is online', async () => {
+    const app = await serveRecipe('tinybase', MAIN)
+    onTestFinished(app.close)
+    const url = `${app.url}#${crypto.randomUUID()}`
+    proxy.refuse()
+    const authors = [await open(url), await open(url)]
+    for (const page of authors) {
+      await page.click('button')
+      await shows(page, 'p', 'Saved on this device')
+      await page.reload()
+      await counts(page, 1)
+    }
+    proxy.recover()
+    for (const page of authors) await counts(page, 2)
+    for (const page of authors) await shows(page, 'p', 'Saved for everyone')
+    for (const page of authors) await page.close()
+    await counts(await open(url), 2)
+  })
+
+  it('shows and edits a table in Vue', async () => {
+    const script = `import { createStore } from 'tinybase'
+      import { createApp } from 'vue'
+      import ShoppingList from './ShoppingList.vue'
+      globalThis.store = createStore().setCell('items', 'a', 'text', 'Milk')
+      createApp(ShoppingList, { store }).mount(document.body)`
+    const app = await serveRecipe('tinybase', script)
+    onTestFinished(app.close)
+    const page = await open(app.url)
+    await page.evaluate("void store.setCell('items', 'b', 'text', 'Bread')")
+    await page.getByText('Milk').click()
+    await shows(page, 'button', 'Bread')
+  })
+})

@@ -22,7 +22,7 @@ const compilerOptions = {
   noUnusedLocals: true,
   erasableSyntaxOnly: true,
   verbatimModuleSyntax: true,
-  paths: { waypost: ['../types/client/index.d.ts'] },
+  paths: { waypost: ['../types/client/index.d.ts'], 'waypost/*': ['../types/client/*/index.d.ts'] },
 }
 
 export default function setup(): void {

@@ -1,106 +1,112 @@
-// Tests the TinyBase synchronizer against a real edge. A poll ends before the periodic comparison, so that cannot hide a failure.
+// Tests how the TinyBase binding merges edits. pages.recipes.test.ts runs it with a real edge and a browser's storage.
 
-import { createMergeableStore } from 'tinybase'
-import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { WaypostError } from '../../client/index.ts'
-import { newRoom, openClient } from '../support/clients.ts'
-import { FlakyProxy } from '../support/flaky-proxy.ts'
-import { LocalEdge } from '../support/local-edge.ts'
-import { createWaypostSynchronizer } from './generated/tinybase/waypost-synchronizer.ts'
+import { createStore, type Store } from 'tinybase'
+import { createYjsPersister } from 'tinybase/persisters/persister-yjs'
+import { describe, expect, it } from 'vitest'
+import { applyUpdate, Doc, encodeStateAsUpdate } from 'yjs'
+import { bindStore } from './generated/tinybase/bind-store.ts'
 
-let edge: LocalEdge
-beforeAll(async () => {
-  edge = await LocalEdge.start()
-})
-afterAll(() => edge?.stop())
+/** Yjs resolves conflicts by client id, so the tests choose it. */
+const docOf = (clientID: number) => Object.assign(new Doc(), { clientID })
 
-/** Joins with a store that already has one row. */
-async function enter(name: string, pet: string, url = edge.url) {
-  const waypost = await openClient(url)
-  const room = await waypost.join(name)
-  const store = createMergeableStore()
-  const add = (id: string) => store.setCell('pets', id, 'legs', 4)
-  add(pet)
+function device(clientId: number, store: Store = createStore(), doc = docOf(clientId)) {
   const errors: unknown[] = []
-  const synchronizer = await createWaypostSynchronizer(store, room, (error) => errors.push(error)).startSync()
-  const has = (...pets: string[]) => expect.poll(() => store.getRowIds('pets').sort()).toEqual(pets)
-  return { waypost, room, channel: room.channel('tinybase'), store, synchronizer, errors, add, has }
+  return { doc, store, errors, unbind: bindStore(store, { doc }, (error) => errors.push(error)) }
 }
 
-async function pair(url?: string) {
-  const ada = await enter(newRoom(), 'cat', url)
-  const bob = await enter(ada.room.name, 'dog', url)
-  const bothHave = (...pets: string[]) => Promise.all([ada.has(...pets), bob.has(...pets)])
-  await bothHave('cat', 'dog')
-  return { ada, bob, bothHave }
+function sync(one: { doc: Doc }, other: { doc: Doc }): void {
+  applyUpdate(one.doc, encodeStateAsUpdate(other.doc))
+  applyUpdate(other.doc, encodeStateAsUpdate(one.doc))
 }
 
-describe('the TinyBase synchronizer', { tags: ['slow'] }, () => {
-  it('merges three stores, and syncs deletions and values without any timeout', async () => {
-    const { ada, bob, bothHave } = await pair()
-    const eve = await enter(ada.room.name, 'fox')
-    await Promise.all([bothHave('cat', 'dog', 'fox'), eve.has('cat', 'dog', 'fox')])
-    eve.store.setValue('open', true).delRow('pets', 'dog')
-    await bothHave('cat', 'fox')
-    expect(bob.store.getValue('open')).toBe(true)
-    expect([ada, bob, eve].flatMap(({ errors }) => errors)).toEqual([])
+describe.each([
+  [1, 2],
+  [2, 1],
+])('the TinyBase binding with the client ids %i and %i', { tags: ['slow'] }, (adaId, bobId) => {
+  function pair(create: () => Store = createStore) {
+    const [ada, bob] = [device(adaId, create()), device(bobId, create())]
+    function mergeTo(tables: object, values = {}) {
+      sync(ada, bob)
+      const reloaded = device(adaId, create(), ada.doc)
+      reloaded.unbind()
+      for (const { store } of [ada, bob, reloaded]) expect(store.getContent()).toEqual([tables, values])
+    }
+    return { ada, bob, mergeTo }
+  }
+
+  it('merges concurrent first writes to the same table and row, and syncs deletions', () => {
+    const { ada, bob, mergeTo } = pair()
+    const dog = { toys: ['ball'], home: { floor: 1 }, owner: null }
+    ada.store.setCell('pets', 'cat', 'legs', 4).setValue('open', false)
+    bob.store.setCell('pets', 'cat', 'name', 'Tom').setRow('pets', 'dog', dog)
+    mergeTo({ pets: { cat: { legs: 4, name: 'Tom' }, dog } }, { open: false })
+    ada.store.delTables()
+    bob.store.delValues().setCell('pets', 'elk', 'legs', 4)
+    mergeTo({ pets: { elk: { legs: 4 } } })
+    ada.store.delRow('pets', 'elk')
+    mergeTo({})
+    expect([...ada.errors, ...bob.errors]).toEqual([])
   })
 
-  it('merges the edits that were made during an outage', async () => {
-    const proxy = await FlakyProxy.before(edge.port)
-    onTestFinished(() => proxy.close())
-    const { ada, bob, bothHave } = await pair(proxy.url)
-    proxy.refuse()
-    await expect.poll(() => ada.room.state).toBe('reconnecting')
-    ada.add('elk')
-    bob.add('fox')
-    proxy.recover()
-    await bothHave('cat', 'dog', 'elk', 'fox')
+  it('agrees on one value for a cell, and keeps the changed cells of a deleted row', () => {
+    const { ada, bob, mergeTo } = pair()
+    ada.store.setRow('pets', 'cat', { age: adaId, legs: 4 })
+    bob.store.setCell('pets', 'cat', 'age', bobId)
+    mergeTo({ pets: { cat: { age: 2, legs: 4 } } })
+    ada.store.delRow('pets', 'cat')
+    bob.store.setCell('pets', 'cat', 'age', 3)
+    mergeTo({ pets: { cat: { age: 3 } } })
   })
 
-  it('syncs again when only one side has seen the other leave and return', async () => {
-    const { ada, bob, bothHave } = await pair()
-    await ada.waypost.block(bob.waypost.id)
-    ada.add('elk')
-    bob.add('fox')
-    await expect.poll(() => bob.errors).not.toEqual([])
-    await ada.waypost.block(bob.waypost.id, false)
-    await bothHave('cat', 'dog', 'elk', 'fox')
+  it("does not publish a new device's default values or a transaction that was rolled back", () => {
+    const flag = { type: 'boolean', default: false } as const
+    const { ada, bob, mergeTo } = pair(() =>
+      createStore().setSchema({ pets: { sold: flag } }, { open: flag }),
+    )
+    ada.store.setValue('open', true).setCell('pets', 'cat', 'sold', true)
+    bob.store.transaction(
+      () => bob.store.setValue('open', true),
+      () => true,
+    )
+    mergeTo({ pets: { cat: { sold: true } } }, { open: true })
+    bob.store.delRow('pets', 'cat')
+    mergeTo({}, { open: true })
   })
 
-  it.each(['the periodic comparison', 'a `missed` event'])('repairs a lost edit at %s', async (occasion) => {
-    vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
-    onTestFinished(() => void vi.useRealTimers())
-    const { ada, bothHave } = await pair()
-    const timeout = new WaypostError('timeout', 'the message timed out')
-    const send = vi.spyOn(ada.channel, 'send').mockRejectedValue(timeout)
-    ada.add('elk')
-    await expect.poll(() => ada.errors).toContain(timeout)
-    send.mockRestore()
-    if (occasion.includes('missed')) await edge.restart({})
-    else vi.advanceTimersByTime(30_000)
-    await bothHave('cat', 'dog', 'elk')
+  it('reports a malformed entry and a listener that throws, and keeps working', () => {
+    const { ada, bob, mergeTo } = pair()
+    const thrown = new Error('a bug in the app')
+    ada.store.addValuesListener(() => {
+      throw thrown
+    })
+    bob.doc.getMap('tinybase-cells').set('not JSON', '1')
+    bob.store.setValue('open', true)
+    mergeTo({}, { open: true })
+    expect(ada.errors).toEqual([expect.any(SyntaxError), thrown])
+    ada.store.setCell('pets', 'cat', 'legs', 4)
+    mergeTo({ pets: { cat: { legs: 4 } } }, { open: true })
+    bob.doc.getMap('tinybase-cells').set('["pets","__proto__","polluted"]', '1')
+    expect('polluted' in {}).toBe(false)
   })
 
-  it('reports malformed and oversized messages, and keeps working', async () => {
-    const { ada, bob, bothHave } = await pair()
-    for (const frame of [null, 7, ['id', 3, 'not a change']]) await bob.channel.send(frame)
-    await expect.poll(() => ada.errors.length).toBe(3)
-    bob.store.setValue('large', 'x'.repeat(2 ** 24))
-    await expect.poll(() => bob.errors).toContainEqual(expect.objectContaining({ code: 'too-large' }))
-    bob.add('elk')
-    await bothHave('cat', 'dog', 'elk')
+  it('stops in both directions, and refuses a store that already has rows', () => {
+    const { ada, bob } = pair()
+    ada.unbind()
+    ada.store.setCell('pets', 'cat', 'legs', 4)
+    bob.store.setCell('pets', 'dog', 'legs', 4)
+    sync(ada, bob)
+    expect([ada, bob].map(({ store }) => store.getRowIds('pets'))).toEqual([['cat'], ['dog']])
+    expect(() => bindStore(ada.store, ada)).toThrow('before you add rows')
   })
+})
 
-  it('stops when it is destroyed, and when its room closes', async () => {
-    const { ada, bob } = await pair()
-    await ada.synchronizer.destroy()
-    const frames: unknown[] = []
-    ada.channel.on('message', (frame) => void frames.push(frame))
-    bob.add('elk')
-    await expect.poll(() => JSON.stringify(frames)).toContain('elk')
-    await ada.has('cat', 'dog')
-    await bob.room.close()
-    await expect.poll(() => bob.synchronizer.isAutoSaving()).toBe(false)
-  })
+it("TinyBase's own Yjs persister loses rows to a new device, as the recipe warns", {
+  tags: ['slow'],
+}, async () => {
+  const [ada, bob] = [{ doc: docOf(1) }, { doc: docOf(2) }]
+  await createYjsPersister(createStore().setCell('pets', 'cat', 'legs', 4), ada.doc).startAutoPersisting()
+  await createYjsPersister(createStore(), bob.doc).startAutoPersisting()
+  expect(JSON.stringify(ada.doc)).toContain('cat')
+  sync(ada, bob)
+  expect(JSON.stringify(ada.doc)).not.toContain('cat')
 })

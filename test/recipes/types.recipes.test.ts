@@ -14,16 +14,16 @@ function run(...args: string[]): void {
 describe('the compiler', { tags: ['slow'] }, () => {
   beforeAll(() => run(TSC, '-p', '../../tsconfig.build.json', '--noCheck', '--outDir', 'generated/types'))
 
-  it('accepts the Vue recipe', () => run('node_modules/vue-tsc/bin/vue-tsc.js', '-p', 'generated/vue'))
+  it.each(['vue', 'tinybase'])('accepts the %s recipe', (name) =>
+    run('node_modules/vue-tsc/bin/vue-tsc.js', '-p', join('generated', name)),
+  )
 
   it('accepts the Svelte recipe', () => {
     const options = ['--workspace', 'generated/svelte', '--tsconfig', 'tsconfig.json', '--fail-on-warnings']
     run('node_modules/svelte-check/bin/svelte-check', ...options)
   })
 
-  it.each(['automerge', 'tinybase'])('accepts the %s recipe', (name) =>
-    run(TSC, '-p', join('generated', name)),
-  )
+  it('accepts the Automerge recipe', () => run(TSC, '-p', 'generated/automerge'))
 
   it('accepts the tests of the recipes', () => run(TSC, '-p', 'tsconfig.tests.json'))
 })

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { svelte } from '@sveltejs/vite-plugin-svelte'
 import vue from '@vitejs/plugin-vue'
-import { build, type InlineConfig, preview } from 'vite'
+import { build, createServer, type InlineConfig, preview } from 'vite'
 import { root } from '../../scripts/paths.ts'
 import { freePort } from '../support/local-edge.ts'
 import { GENERATED } from './setup.ts'
@@ -14,9 +14,9 @@ const configOf = (recipe: string): InlineConfig => ({
   root: join(GENERATED, recipe),
   configFile: false,
   logLevel: 'error',
-  resolve: { alias: { waypost: join(root, 'client', 'index.ts') } },
+  resolve: { alias: [{ find: /^waypost(\/\w+)?$/, replacement: join(root, 'client$1', 'index.ts') }] },
   plugins: [
-    recipe === 'vue' && vue(),
+    vue(),
     recipe === 'svelte' && svelte({ configFile: false }),
     {
       name: 'edge-url',
@@ -26,10 +26,28 @@ const configOf = (recipe: string): InlineConfig => ({
   ],
 })
 
-/** Serves a page that runs the script, which can import the recipe's files. */
-export async function serveRecipe(recipe: string, script: string) {
+function writePage(recipe: string, script: string): void {
   const html = `<!doctype html><link rel="icon" href="data:,"><body><script type="module">${script}</script>`
   writeFileSync(join(GENERATED, recipe, 'index.html'), html)
+}
+
+/** Like `serveRecipe`, but with the development server and the recipe's own vite.config.js. */
+export async function serveRecipeUnbuilt(recipe: string, script: string) {
+  writePage(recipe, script)
+  const port = await freePort()
+  const server = await createServer({
+    ...configOf(recipe),
+    configFile: join(GENERATED, recipe, 'vite.config.js'),
+    optimizeDeps: { force: true },
+    server: { host: '127.0.0.1', port, watch: null, fs: { allow: [root] } },
+  })
+  await server.listen()
+  return { url: `http://127.0.0.1:${port}/`, close: () => server.close() }
+}
+
+/** Serves a page that runs the script, which can import the recipe's files. */
+export async function serveRecipe(recipe: string, script: string) {
+  writePage(recipe, script)
   await build({ ...configOf(recipe), build: { minify: false } })
   const port = await freePort()
   const server = await preview({ ...configOf(recipe), preview: { host: '127.0.0.1', port } })
