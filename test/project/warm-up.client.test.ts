@@ -1,24 +1,29 @@
-// Tests the join that the Worker rehearses at startup. The Worker ignores a failed rehearsal, so nothing else would notice if the code of
+// Tests the join that the Worker rehearses at startup. The Worker only logs a failed rehearsal, so no other test would notice if the code of
 // a join started to use something that workerd forbids in global scope.
 
 import { expect, it, onTestFinished } from 'vitest'
 import { ADMIN_TOKEN } from '../support/cloud-edge.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 
-it('the rehearsed join reaches its room in global scope, without calling the hook or changing the metrics', {
+it('an edge rehearses a join only at startup, without calling the hook or changing the metrics, and logs a failure', {
   tags: ['slow'],
 }, async () => {
+  let log = ''
   const edge = await LocalEdge.start({
     entry: 'test/project/warm-up-worker.edge.ts',
     vars: { ADMIN_TOKEN },
+    onLog: (text) => {
+      log += text
+    },
   })
   onTestFinished(() => edge.stop())
   expect(await (await fetch(`${edge.url}/rehearsal`)).json()).toEqual({
-    status: 204,
+    atStartup: [204],
+    inRequest: [],
     hookCalls: 0,
-    startupMs: 0,
     counts: {},
   })
+  await expect.poll(() => log).toMatch(/rehearsing a join at startup.*refuse/)
   const metrics = await (
     await fetch(`${edge.url}/metrics`, { headers: { Authorization: `Bearer ${ADMIN_TOKEN}` } })
   ).text()

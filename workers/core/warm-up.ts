@@ -13,12 +13,14 @@ import { mintPass } from '../../protocol/core/admission/pass.ts'
 import { PASS_REQUEST_BYTES } from '../../protocol/core/admission/pass-issuer.ts'
 import { makeClientChallenge } from '../../protocol/core/admission/pass-request.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
+import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { joinSubprotocols } from '../../protocol/core/room/upgrade-headers.ts'
 import { SESSION_BYTES, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { issuePass } from './admission.ts'
 import { passCheck } from './admission-context.ts'
 import type { Edge, EdgeContext, Env } from './feature.ts'
 import { resetCounters } from './metrics/counters.ts'
+import { logFailure } from './metrics/log.ts'
 
 interface Worker {
   fetch(request: Request, env: Env, context: ExecutionContext): Promise<Response>
@@ -38,14 +40,14 @@ export const isRehearsal = (c: EdgeContext) => c.executionCtx === CONTEXT
 
 /** Starts the rehearsal, unless the isolate has already started. `bindings` names the Worker's Durable Object bindings. */
 export function warmUp(worker: Worker, bindings: readonly string[]): void {
-  // The clock reads 0 in global scope (workerd, December 2026). Later, a rehearsal would use up a request's CPU time and erase real counts.
-  if (Date.now() !== 0) return
-  // If the rehearsal fails, for example because the runtime lacks an algorithm, the first real join fails too and reports the cause.
-  rehearseJoin(worker, bindings).catch(() => {})
+  // Inside a request, a rehearsal would use up that request's CPU time and erase real counts. There is no API that tells us whether we
+  // are in one, so we try an operation that Workers allow only there.
+  const isInRequest = unlessThrown(() => crypto.randomUUID()) !== undefined
+  if (!isInRequest) rehearseJoin(worker, bindings).catch(logFailure('rehearsing a join at startup'))
 }
 
-/** Resolves to status 204 if the join has reached the room. */
-export async function rehearseJoin(worker: Worker, bindings: readonly string[]): Promise<Response> {
+/** Rejects unless the join reaches the room. */
+async function rehearseJoin(worker: Worker, bindings: readonly string[]): Promise<void> {
   const env = {
     ...SETTINGS,
     ...Object.fromEntries(bindings.map((name) => [name, OBJECTS])),
@@ -58,7 +60,8 @@ export async function rehearseJoin(worker: Worker, bindings: readonly string[]):
   const headers = { ...HEADERS, 'Sec-WebSocket-Protocol': offered.join() }
   const request = new Request(`http://localhost/v1/rooms/${NAME}?network=${NAME}`, { headers })
   await rehearsePassRequest(new Context<Edge>(request, { env }))
-  return worker.fetch(request, env, CONTEXT).finally(resetCounters)
+  const { status } = await worker.fetch(request, env, CONTEXT).finally(resetCounters)
+  if (status !== 204) throw new Error(`the join did not reach its room, and ended with status ${status}`)
 }
 
 /** A new visitor also sends a pass request, in base64url. This one gets as far as the last check, which is that of its signature. */
