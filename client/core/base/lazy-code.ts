@@ -1,11 +1,12 @@
-// Helpers for loading code on demand, which can fail if the network is down.
+// Helpers for loading code on demand, which can fail if the network is down or a new release has replaced the site's scripts.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 
 /** Use as `import(…).catch(loadFailed)`. It converts a failed download into a temporary error, so that callers try again later. */
 export function loadFailed(cause: unknown): never {
-  const hint = 'Check the network connection, or reload the page.'
+  const hint =
+    'Check the network connection. If a new release has replaced the scripts of this site, reload the page.'
   throw new WaypostError('edge-unreachable', `a part of the client did not load: ${cause}`, { cause, hint })
 }
 

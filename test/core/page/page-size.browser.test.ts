@@ -79,6 +79,18 @@ it('pages that listen for files can exchange them after the site has gone down',
   expect(await pages[0].evaluate(SEND_FILE)).toBe(true)
 })
 
+it('the first `sendFile` says to reload the page if a new release has removed its code', async () => {
+  const [sender] = await chat.openPair(browser, edge.url)
+  await sender.route(/\/assets\/streams-/, (route) => route.fulfill({ status: 404 }))
+  expect(
+    await sender.evaluate(`${SEND_FILE}.catch(({ code, message, hint }) => [code, message, hint])`),
+  ).toEqual([
+    'edge-unreachable',
+    expect.stringContaining('a part of the client did not load'),
+    expect.stringMatching(/new release.*reload the page/),
+  ])
+})
+
 it('a file arrives although the receiver at first fails to load the code for it', {
   tags: 'slow',
 }, async () => {
