@@ -73,7 +73,8 @@ const CHECKS: Readonly<Record<string, Check>> = {
   },
   loss: {
     goal: `below ${percent(GOALS.loss)} of messages`,
-    advice: 'Peers did not acknowledge messages in time. Check the refusals and client errors.',
+    advice:
+      'These messages timed out, were rejected, or were on their way when the recipient disappeared. Some may still have arrived. Check the refusals and client errors.',
     find: loss,
   },
   partitions: {
@@ -176,13 +177,15 @@ function loss(metrics: Metrics): Finding | undefined {
     return share === null ? [] : [{ region, share, isAlarming: hasEnoughSamples && share >= THRESHOLDS.loss }]
   })
   const [worst] = regions.sort((a, b) => Number(b.isAlarming) - Number(a.isAlarming) || b.share - a.share)
-  return (
-    worst && {
-      value: `${percent(worst.share)} of messages were not delivered${inRegion('worst', worst.region)}`,
-      isMet: worst.share < GOALS.loss,
-      isAlarming: worst.isAlarming,
-    }
-  )
+  if (worst === undefined) return undefined
+  const failed = countOf(metrics, 'undelivered', worst.region)
+  const all = failed + countOf(metrics, 'delivered', worst.region)
+  const where = regions.length > 1 || worst.region !== 'unknown' ? inRegion('worst', worst.region) : ''
+  return {
+    value: `${failed} of ${all} reported messages (${percent(worst.share)}) were not acknowledged by their recipient${where}`,
+    isMet: worst.share < GOALS.loss,
+    isAlarming: worst.isAlarming,
+  }
 }
 
 function partitions(metrics: Metrics): Finding | undefined {

@@ -1,7 +1,8 @@
 // Tests that clients report their links, and that the edge shows them in the network's topology and health.
 
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
-import { openClient } from '../support/clients.ts'
+import { clientOf } from '../../client/core/client.ts'
+import { codeOf, openClient, openRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
 
@@ -74,4 +75,23 @@ describe('clients that send reports', () => {
     // The status of an empty network is `healthy`, not `unknown`.
     expect((await ask(`health?network=${network}`)).status).toBe('healthy')
   })
+})
+
+it('counts only the application’s messages as failed once their recipient has left', async () => {
+  const { clients, rooms } = await openRoom(edge.url, [{}, {}])
+  const { all, counts } = clientOf(clients[0]!).links
+  const link = [...all.values()][0]!
+  await clients[1]!.close()
+  await expect.poll(() => rooms[0]!.peers).toEqual([])
+  const failuresOn = async (lane: 'service' | 'control') => {
+    const before = counts.failed
+    const sending = link.send(lane, new Uint8Array(1))
+    link.abandon()
+    expect(await codeOf(sending)).toBe('peer-unreachable')
+    return counts.failed - before
+  }
+  expect(await failuresOn('service')).toBe(0)
+  expect(await failuresOn('control')).toBe(1)
+  link.hasLeft = false // This is the state of a peer that has lost its connection.
+  expect(await failuresOn('service')).toBe(1)
 })

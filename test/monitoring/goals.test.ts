@@ -42,6 +42,13 @@ describe('metrics', () => {
     expect(alertsOf(metrics)).toEqual([])
   })
 
+  it('states how many messages a loss rate is based on, and names the region if there is one', () => {
+    const textOf = (metrics: Metrics) => goalsOf(metrics).find(({ name }) => name === 'loss')?.value
+    const text = '1 of 50 reported messages (2 %) were not acknowledged by their recipient'
+    expect(textOf({ 'delivered unknown': 49, 'undelivered unknown': 1 })).toBe(text)
+    expect(textOf(reported(1, { delivered: 49, failed: 1 }))).toBe(`${text} in the worst region, weur`)
+  })
+
   it('raises an alert for each threshold that is crossed', () => {
     expect(alertsOf({ 'requests oc': 1_000, 'errors oc': 9 })).toEqual([])
     expect(alertsOf({ 'requests oc': 1_001, 'errors oc': 10 })).toEqual([])

@@ -36,6 +36,7 @@ import type { SecureLink, SecureLinkListener } from './secure-link.ts'
 type DeliveryOutcome = { readonly via: LinkVia } | 'timeout' | 'abandoned' | Rejection
 
 interface Delivery {
+  readonly lane: Lane
   readonly resolve: (via: LinkVia) => void
   readonly reject: (error: WaypostError) => void
   readonly stopListening: () => void
@@ -64,6 +65,7 @@ class Deliveries {
 
   /** Calls `start` with the token of the message. Calls `cancel` if the signal fires before the message is delivered. */
   begin(
+    lane: Lane,
     signal: AbortSignal | undefined,
     start: (token: number) => void,
     cancel: (token: number) => void,
@@ -77,16 +79,20 @@ class Deliveries {
       }
       signal?.addEventListener('abort', abort, { once: true })
       const stopListening = () => signal?.removeEventListener('abort', abort)
-      this.#open.set(token, { resolve, reject, stopListening })
+      this.#open.set(token, { lane, resolve, reject, stopListening })
       start(token)
     })
   }
 
-  settle(token: number, outcome: DeliveryOutcome): void {
+  /**
+   * A peer that closes its page usually leaves some of our own messages unacknowledged, such as presence and the greetings of features. It
+   * no longer needs them, so once it `hasLeft`, only the application's messages count as failed.
+   */
+  settle(token: number, outcome: DeliveryOutcome, hasLeft = false): void {
+    const delivery = this.#open.get(token)
     const isDelivered = typeof outcome === 'object'
     if (isDelivered) this.#counts.delivered++
-    else if (!this.#isClosing) this.#counts.failed++
-    const delivery = this.#open.get(token)
+    else if (!this.#isClosing && (!hasLeft || delivery?.lane === 'control')) this.#counts.failed++
     if (delivery === undefined) return
     this.#open.delete(token)
     delivery.stopListening()
@@ -346,6 +352,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     const deadlineMs = nowMs() + timeoutMs
     const gate = this.settings.shaper?.gateOf(this, lane, options)
     const sending = this.#deliveries.begin(
+      lane,
       signal,
       (token) =>
         this.#runner.dispatch({ kind: 'send', token, lane, data: bytes, deadlineMs, gate, priority }),
@@ -443,6 +450,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
         return this.#deliveries.settle(
           effect.token,
           effect.outcome === 'acknowledged' ? { via: viaOf(effect.via) } : effect.outcome,
+          this.hasLeft && !this.isKnown,
         )
       case 'pathChanged':
         return this.#listener.pathChanged(this)
