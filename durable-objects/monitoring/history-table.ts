@@ -48,12 +48,15 @@ export class HistoryTable {
       this.#checkedHourMs = currentHourMs // The hour is marked only now, so that a failed roll-up is retried.
       return false
     }
-    for (const [hourMs, counts] of grouped(finished, HOUR_MS))
-      for (const stepMs of [HOUR_MS, DAY_MS]) this.add({ stepMs, network: '' }, hourMs, counts)
-    for (const [stepMs, retentionMs] of Object.entries(RETENTION_MS)) {
-      const isOld = and(eq(history.stepMs, Number(stepMs)), lt(history.atMs, nowMs - retentionMs))
-      this.#tables.write().delete(history).where(isOld).run()
-    }
+    // An hour's row marks its minutes as rolled up, so it must not be stored unless the rest succeeds too.
+    this.#tables.write().transaction(() => {
+      for (const [hourMs, counts] of grouped(finished, HOUR_MS))
+        for (const stepMs of [HOUR_MS, DAY_MS]) this.add({ stepMs, network: '' }, hourMs, counts)
+      for (const [stepMs, retentionMs] of Object.entries(RETENTION_MS)) {
+        const isOld = and(eq(history.stepMs, Number(stepMs)), lt(history.atMs, nowMs - retentionMs))
+        this.#tables.write().delete(history).where(isOld).run()
+      }
+    })
     return true
   }
 
