@@ -178,11 +178,14 @@ const REFUSALS_SHOWN_MAX = 8
 class RefusalsPanel {
   readonly #bars = make('ul', { class: 'bars' })
   readonly #note = make('p', { class: 'empty' }, 'Loading…')
-  readonly element = panel({ id: 'refusals', title: 'Top refusals' }, this.#note, this.#bars)
+  readonly element = panel({ id: 'refusals', title: 'Refusals by rooms' }, this.#note, this.#bars)
 
-  show(refusals: Readonly<Record<string, number>>, windowMs: number): void {
-    const total = Object.values(refusals).reduce((sum, times) => sum + times, 0)
-    setText(this.#note, `${total === 0 ? 'None' : count(total)} in the last ${duration(windowMs)}.`)
+  show({ refusals, traffic: { refused, windowMs } }: NetworkHealth): void {
+    const total = `${refused === 0 ? 'None' : count(refused)} in the last ${duration(windowMs)}.`
+    setText(
+      this.#note,
+      `${total} Operations also counts other networks, and requests that the Worker refused.`,
+    )
     const top = Object.entries(refusals).slice(0, REFUSALS_SHOWN_MAX)
     const nameOf = (code: string) => (code in REFUSALS ? `${REFUSALS[code]} (${code})` : code)
     showBars(
@@ -201,7 +204,7 @@ const TABLE_ROWS = 12
 
 const MESSAGES = 'Relayed messages per minute'
 const DATA = 'Relayed data per minute'
-const REFUSED = 'Refusals per minute'
+const REFUSED = 'Refusals by rooms per minute'
 
 const directPercent = ({ direct, relay }: HistoryPoint) =>
   direct + relay === 0 ? null : (100 * direct) / (direct + relay)
@@ -312,7 +315,7 @@ class NetworkView {
   }
 
   #showHealth(health: NetworkHealth, everyMs: number): void {
-    const { history, refusals, traffic } = health
+    const { history, traffic } = health
     const note =
       history.length === 0
         ? 'No history yet. It is recorded while the network has peers.'
@@ -325,6 +328,6 @@ class NetworkView {
       [DATA]: `${bytes(traffic.bytes)} ${period}`,
       [REFUSED]: `${count(traffic.refused)} ${period}`,
     })
-    this.#refusals.show(refusals, traffic.windowMs)
+    this.#refusals.show(health)
   }
 }

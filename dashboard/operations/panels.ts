@@ -90,12 +90,16 @@ function causePanel(): Panel {
   const tables = [
     ['failedRoutes', new Table('Failed routes', ['Failed routes', 'Count'])],
     ['failedClasses', new Table('Failed object classes', ['Failed object classes', 'Count'])],
-    ['refusals', new Table('Refusals', ['Refusals', 'Count'])],
+    ['refusals', new Table('Refusals', ['Refusals by the Worker and all rooms', 'Count'])],
     ['clientErrors', new Table('Client errors', ['Client errors', 'Count'])],
   ] as const
   const show: Show = (metrics) => {
-    for (const [kind, table] of tables)
-      table.show(metrics[kind].slice(0, CAUSES_SHOWN).map((cause) => [cause.name, count(cause.count)]))
+    for (const [kind, table] of tables) {
+      const shown = metrics[kind].slice(0, CAUSES_SHOWN)
+      const others = metrics[kind].slice(CAUSES_SHOWN).reduce((sum, cause) => sum + cause.count, 0)
+      if (others > 0) shown.push({ name: 'Others', count: others })
+      table.show(shown.map((cause) => [cause.name, count(cause.count)]))
+    }
   }
   return {
     element: section(
@@ -134,7 +138,15 @@ function chartPanel(): Panel {
   const show: Show = ({ points, stepMs }) => {
     const step = stepMs < HOUR_MS ? 'minute' : stepMs === HOUR_MS ? 'hour' : 'day (UTC)'
     const active = points.filter(({ requests, clients }) => requests + clients > 0)
-    charts.show(points, active, `One point per ${step}. The last point is incomplete.`)
+    // The last point has only a part of its counts, so these charts are headed by their totals, which the tables add up to.
+    const total = (kind: 'requests' | 'refused' | 'joins') =>
+      `${count(points.reduce((sum, point) => sum + point[kind], 0))} in total`
+    charts.show(points, active, `One point per ${step}. The last point is incomplete.`, {
+      Requests: total('requests'),
+      Refusals: total('refused'),
+      'New sockets': total('joins'),
+      'Clients in rooms': `${count(points.at(-1)?.clients ?? 0)} now`,
+    })
   }
   return { element: charts.element, show }
 }

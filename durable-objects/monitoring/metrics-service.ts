@@ -20,7 +20,7 @@ import type { Attempt } from '../../protocol/monitoring/attempts.ts'
 import { healthOf, queueStatsOf } from '../../protocol/monitoring/health.ts'
 import { RANGES, type RangeName } from '../../protocol/monitoring/limits.ts'
 import type { MetricsApi } from '../../protocol/monitoring/service.ts'
-import { findPeer, type ReportedRoom, topologyOf } from '../../protocol/monitoring/topology.ts'
+import { distinctPeers, findPeer, type ReportedRoom, topologyOf } from '../../protocol/monitoring/topology.ts'
 import { rangeView } from '../../protocol/monitoring/view.ts'
 import { Tables } from '../core/tables.ts'
 import { Alerting } from './alerting.ts'
@@ -134,8 +134,13 @@ export class MetricsService implements SourceService, MetricsApi {
     const { stepMs, points } = RANGES[range]
     const fromMs = startOf(Math.min(untilMs, nowMs), stepMs) - (points - 1) * stepMs
     const steps = this.#history.totals(stepMs, fromMs, fromMs + points * stepMs)
+    let peers = 0
+    for (const network of this.#sources.networks('room')) {
+      const { regions, unlisted } = distinctPeers(this.#rooms(network, nowMs))
+      peers += regions.size + unlisted
+    }
     return {
-      ...rangeView(steps, range, fromMs, reportEveryMs(this.#env), nowMs),
+      ...rangeView(steps, range, fromMs, reportEveryMs(this.#env), { nowMs, peers }),
       ...this.#alerting.view(nowMs),
     }
   }

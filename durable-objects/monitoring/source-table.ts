@@ -69,6 +69,13 @@ export class SourceTable {
     yield* this.#deferred(kind, network, nowMs)
   }
 
+  /** Returns the networks that may have sources of a kind. */
+  networks(kind: SourceKind): Set<string> {
+    const query = this.#tables.read()?.selectDistinct({ network: sources.network }).from(sources)
+    const stored = query?.where(eq(sources.kind, kind)).all() ?? []
+    return new Set([...stored, ...this.#backlog.state.sources.values()].map(({ network }) => network))
+  }
+
   /** Adds up the gauges of all sources of a kind, and returns the number of those sources as `sources`. */
   sum(kind: SourceKind, network: string, nowMs: number): Metrics {
     const query = this.#tables.read()?.select({ name: sources.name, gauges: sources.gauges }).from(sources)

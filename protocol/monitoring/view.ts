@@ -1,6 +1,5 @@
 // Turns raw counts into the rates and percentiles that operators see, in total and broken down by region and by cause.
 
-import { MINUTE_MS } from '../core/base/units.ts'
 import { type Metrics, sumMetrics } from '../core/edge/metrics.ts'
 import { goalsOf } from './goals.ts'
 import { RANGES, type RangeName, spanOfReportsMs } from './limits.ts'
@@ -26,7 +25,7 @@ export function rangeView(
   range: RangeName,
   fromMs: number,
   everyMs: number,
-  nowMs: number,
+  { nowMs, peers }: { readonly nowMs: number; readonly peers: number },
 ) {
   const { stepMs, points: length } = RANGES[range]
   // Clients report once per period, so the number of clients is averaged over at least one period.
@@ -36,9 +35,11 @@ export function rangeView(
   )
   const points = watched.map((_, step) => {
     const atMs = fromMs + step * stepMs
-    const spanMs = averaged * Math.min(stepMs, Math.max(MINUTE_MS, nowMs - atMs))
+    const spanMs = Math.min(averaged, step + 1) * stepMs
     const watchedMs = watched.slice(Math.max(0, step + 1 - averaged), step + 1).reduce((sum, ms) => sum + ms)
-    return { atMs, clients: watchedMs / spanMs, ...pointOf(steps.get(atMs) ?? {}) }
+    // Many reports of the current step are still to come, so it shows the peers that are in rooms now, as the networks' health does.
+    const clients = atMs + stepMs > nowMs ? peers : watchedMs / spanMs
+    return { atMs, clients, ...pointOf(steps.get(atMs) ?? {}) }
   })
   const total = sumMetrics(steps.values())
   return { stepMs, points, goals: goalsOf(total), ...detailsOf(total) }

@@ -1,12 +1,13 @@
 // Tests the history of the deployment-wide metrics, and the route that serves it.
 
-import { evictDurableObject } from 'cloudflare:test'
+import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { afterEach, expect, it, vi } from 'vitest'
 import { DAY_MS, HOUR_MS } from '../../protocol/core/base/units.ts'
 import { enters } from '../core/admission/gate-requests.edge.ts'
 import { ADMIN, administered } from '../support/edge/admin.ts'
 import { fetchEdge } from '../support/edge/request.ts'
-import { metricsObject, service } from './network.edge.ts'
+import { metricsObject, service, tell } from './network.edge.ts'
+import { summaryOf } from './summaries.ts'
 
 afterEach(() => void vi.useRealTimers())
 
@@ -39,4 +40,35 @@ it('history: retains per-minute data for a day, hourly data for 90 days and dail
   expect(await requests('day', startMs + 5 * DAY_MS)).toEqual([])
   expect(await requests('month')).toHaveLength(30)
   expect(await requests('year')).toEqual(Array.from({ length: 100 }, (_, day) => 3 * (day + 1)))
+})
+
+it('history: repeats a roll-up that failed halfway, and counts its minutes exactly once', async () => {
+  const sql = (query: string) =>
+    runInDurableObject(metricsObject(), (_, { storage }) => storage.sql.exec(query).toArray())
+  const startMs = Date.UTC(2041, 0, 1)
+  vi.useFakeTimers({ toFake: ['Date'], now: startMs })
+  await service.reportIsolate({ 'requests weur': 7 }, [])
+  await sql(
+    `CREATE TRIGGER fault BEFORE INSERT ON history WHEN NEW.step_ms = ${DAY_MS} BEGIN SELECT RAISE(ABORT, 'planted'); END`,
+  )
+  vi.setSystemTime(startMs + HOUR_MS)
+  await expect(async () => await service.reportIsolate({}, [])).rejects.toThrow('planted')
+  await sql('DROP TRIGGER fault')
+  await service.reportIsolate({}, [])
+  // The minute, its hour and its day all start at this time.
+  expect(await sql(`SELECT counts FROM history WHERE at_ms = ${startMs}`)).toEqual(
+    Array(3).fill({ counts: '{"requests weur":7}' }),
+  )
+})
+
+it('history: ends with the current number of peers in all networks, instead of a part of their reports', async () => {
+  const nowMs = Date.UTC(2042, 0, 1, 0, 0, 2)
+  vi.useFakeTimers({ toFake: ['Date'], now: nowMs })
+  await tell('one', summaryOf({ members: [1, 2], counts: { 'watchedMs weur': 18_000 } }))
+  await tell('one', summaryOf({ room: 'annex', members: [2, 3] }))
+  await tell('other', summaryOf({ members: [4] }))
+  expect((await service.status('one')).health.peers).toBe(3)
+  for (const range of ['hour', 'year'] as const)
+    expect((await service.deployment(range)).points.at(-1)?.clients).toBe(4)
+  expect((await service.deployment('hour', nowMs - HOUR_MS)).points.at(-1)?.clients).toBe(0)
 })

@@ -52,6 +52,12 @@ it('the Operations page and the webhook name the route, object class and region 
     await page.getByText(`The last ${range}, as of`).waitFor()
     await page.getByRole('row', { name: 'Oceania (oc) 12 100 %' }).waitFor()
     await page.getByRole('row', { name: 'RelayMailbox 12' }).waitFor()
+    const table = page.locator('#operations-causes table', { hasText: 'Refusals' })
+    const counts = await table.locator('tbody tr > :last-child').allTextContents()
+    const total = counts.reduce((sum, text) => sum + Number(text), 0)
+    expect(await page.locator('.chart', { hasText: 'Refusals' }).textContent()).toContain(
+      `Refusals${total} in total`,
+    )
   }
   for (const [colorScheme, width] of [
     ['light', 1_280],

@@ -27,7 +27,7 @@ const rates = {
   errors: s.described('The fraction of requests that failed', rate),
   edgeRttMs: s.described('p95 of the round trip between clients and Cloudflare', rate),
   availability: s.described("The fraction of the clients' time during which an edge was reachable", rate),
-  loss: s.described('The fraction of messages between peers that were not delivered', rate),
+  loss: s.described('The fraction of messages between peers that were not acknowledged', rate),
 }
 const causes = s.list(s.object({ name: s.text(), count: s.count }))
 
@@ -39,7 +39,10 @@ const DeploymentMetrics = s.object(
         atMs: s.ms,
         ...rates,
         refused: s.count,
-        clients: s.described('Average number of clients in rooms', s.decimal),
+        clients: s.described(
+          'Average number of clients in rooms, or the current number if the step is not over yet',
+          s.decimal,
+        ),
         joins: s.described('New sockets', s.count),
         linkRttMs: s.described('p95 round-trip time of links', rate),
         direct: s.described('The fraction of links that are direct', rate),
