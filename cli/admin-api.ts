@@ -101,7 +101,7 @@ export async function withRetries<Answer>(edge: URL, send: () => Promise<Respons
 }
 
 export const QUOTA_ADVICE =
-  'Daily quotas reset at 00:00 UTC, and stored data counts until it expires. On the Workers Paid plan, raise BUDGET_SCALE: see "Budgets" in docs/operations.md.'
+  'Daily quotas reset at 00:00 UTC, and stored data counts until it expires. On the Workers Paid plan, raise BUDGET_SCALE: see "Budgets" in the Operations guide.'
 
 export const quotaFailure = (problem: unknown) =>
   new CommandError(`The edge is out of quota: ${problem}.`, QUOTA_ADVICE)

@@ -78,14 +78,16 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     details:
       'Vite serves your sources. With the folder of a built site, it is served as a deployment would serve it.',
     options: {
-      port: ['The port of the edge. Default: the first free one from 8787', '<number>'],
+      port: ['The port of your app, or of the edge if there is no app', '<number>'],
+      'edge-port': ['The port of the edge behind Vite. Default: the first free one from 8787', '<number>'],
       host: ['Let other devices on your network open the app'],
       cloud: ['Imitate Cloudflare, with short-lived isolates, evictions, quotas and billing meters'],
     },
-    run: async ([folder], { port, cloud = false, host = false }) =>
+    run: async ([folder], { port, 'edge-port': edgePort, cloud = false, host = false }) =>
       (await import('./dev.ts')).dev(new Project('.'), {
         folder,
         port: portOf(port),
+        edgePort: portOf(edgePort),
         isCloud: cloud,
         isShared: host,
       }),

@@ -42,7 +42,7 @@ export async function deploy(project: Project, folder: string | undefined, dryRu
   requireLogin(project)
   const known = knownSecrets(project, config)
   const commandToSet = (secret: string) =>
-    `${wranglerCommand(project)} secret put ${secret}${worker === undefined ? '' : ` --name ${worker.name}`}`
+    `npx waypost wrangler secret put ${secret}${worker === undefined ? '' : ` --name ${worker.name}`}`
   const secrets = {
     PASS_SECRET: known.includes('PASS_SECRET') ? undefined : newSecret(),
     ADMIN_TOKEN: known.includes('ADMIN_TOKEN') ? undefined : newAdminToken(commandToSet('ADMIN_TOKEN')),
@@ -84,7 +84,7 @@ function warnOfLocalSecrets(project: Project, known: readonly string[]): void {
   if (names.length > 0)
     say(
       `\nA deploy does not upload ${DEV_VARS}, which sets ${names.join(', ')}.\n` +
-        `If the deployed Worker needs one of these, run: ${wranglerCommand(project)} secret put NAME${project.hasWorker ? '' : ` --name ${project.name}`}`,
+        `If the deployed Worker needs one of these, run: npx waypost wrangler secret put NAME${project.hasWorker ? '' : ` --name ${project.name}`}`,
     )
 }
 
@@ -92,7 +92,7 @@ function requireLogin(project: Project): void {
   if (wrangler(project, ['whoami', '--json'], 'pipe').status === 0) return
   throw new CommandError(
     'You are not logged in to Cloudflare.',
-    `Run \`${wranglerCommand(project)} login\`, or set CLOUDFLARE_API_TOKEN. You can start with a free account.`,
+    'Run `npx waypost wrangler login`, or set CLOUDFLARE_API_TOKEN. You can start with a free account.',
   )
 }
 
@@ -147,10 +147,6 @@ function run(project: Project, args: readonly string[]): void {
   if (wrangler(project, args, 'inherit').status !== 0)
     throw new CommandError('The deploy failed.', 'See the output above for the cause.')
 }
-
-/** The command with which the developer can run wrangler. `npx wrangler` would download a version that needs a recent Node. */
-const wranglerCommand = (project: Project) =>
-  project.has('wrangler') ? 'npx wrangler' : 'npx waypost wrangler'
 
 export function wrangler(project: Project, args: readonly string[], output: 'inherit' | 'pipe') {
   const folder = dirname(project.resolve('wrangler/package.json'))

@@ -33,7 +33,16 @@ export function ensureDevVars(folder: string, secrets: readonly string[] = []): 
   const lines = missing.map(([name, make]) => `${name}=${make()}\n`)
   appendFileSync(path, `${end}${lead}${lines.join('')}`, { mode: 0o600 })
   chmodSync(path, 0o600) // An existing file keeps its mode when it is appended to.
+  ignoreInGit(folder, [DEV_VARS])
   return true
+}
+
+/** Adds those of the names to the folder's .gitignore that it does not list yet. */
+export function ignoreInGit(folder: string, names: readonly string[]): void {
+  const path = join(folder, '.gitignore')
+  const lines = (existsSync(path) ? readFileSync(path, 'utf8') : '').split(/\r?\n/)
+  const missing = names.filter((name) => !lines.some((line) => line.replace(/^\/|[/*]$/g, '') === name))
+  if (missing.length > 0) appendFileSync(path, `${lines.at(-1) && '\n'}${missing.join('\n')}\n`)
 }
 
 export function readDevVars(folder: string): Record<string, string> {

@@ -64,13 +64,17 @@ const SECRET_FILES = [`${DEV_VARS}*`, '**/.waypost/**', '**/.wrangler/**']
 export interface DevOptions {
   /** A built site to serve the way a deploy would. If it is undefined, Vite serves the sources. */
   readonly folder: string | undefined
+  /** The port of the address that the developer opens. */
   readonly port: number | undefined
+  /** The edge has a port of its own while Vite serves the application. */
+  readonly edgePort: number | undefined
   readonly isShared: boolean
   /** Runs the edge in the production-like mode. */
   readonly isCloud: boolean
 }
 
-export async function dev(project: Project, { folder, port, isShared, isCloud }: DevOptions): Promise<void> {
+export async function dev(project: Project, chosen: DevOptions): Promise<void> {
+  const { folder, port, isShared, isCloud } = chosen
   const site = folder && project.site(folder)
   const usesVite = site === undefined && project.hasPage
   // Bare workerd starts much faster than wrangler, but cannot serve static files or provide other bindings.
@@ -81,7 +85,9 @@ export async function dev(project: Project, { folder, port, isShared, isCloud }:
       'Run it in an empty folder, and connect your application to the URL that it prints.',
     )
   if (ensureDevVars(project.folder))
-    process.stdout.write(`The secrets of the local edge are in ${DEV_VARS}. Keep that file out of git.\n`)
+    process.stdout.write(
+      `The secrets of the local edge are in ${DEV_VARS}, which .gitignore keeps out of git.\n`,
+    )
   const stopped = stopSignal()
   if (project.hasWorker && site === undefined && (project.hasWorkerPlugin || !project.hasPage)) {
     const options = port === undefined ? [] : ['--port', `${port}`]
@@ -90,7 +96,10 @@ export async function dev(project: Project, { folder, port, isShared, isCloud }:
     await Promise.race([stopped, tool.ended])
     return tool.stop()
   }
-  const edgePort = await choosePort(port)
+  const pagePort = usesVite ? port && (await choosePort('--port', port)) : undefined
+  const edgePort = await (usesVite
+    ? choosePort('--edge-port', chosen.edgePort, pagePort)
+    : choosePort('--port', port ?? chosen.edgePort))
   const started =
     isCloud || isBare
       ? (isCloud ? startCloudEdge : startBuiltEdge)(project, edgePort)
@@ -98,12 +107,9 @@ export async function dev(project: Project, { folder, port, isShared, isCloud }:
   const edge = await Promise.race([stopped, started])
   if (!edge) return
   const origin = `http://localhost:${edge.port}`
-  const page = usesVite ? await servePage(project, origin, isShared) : undefined
+  const page = usesVite ? await servePage(project, origin, pagePort, isShared) : undefined
   const hasApp = project.hasWorker || (site ?? project.functions) !== undefined
-  print(
-    hasApp ? `${origin}/edge` : origin,
-    page ?? (hasApp ? { url: `${origin}/`, elsewhere: [] } : undefined),
-  )
+  print(`${origin}/edge`, page ?? (hasApp ? { url: `${origin}/`, elsewhere: [] } : undefined))
   await Promise.race([stopped, edge.ended.then(crashed)])
   await Promise.all([page?.close(), edge.stop()])
 }
@@ -128,7 +134,7 @@ function print(edge: string, page: Omit<Page, 'close'> | undefined): void {
           ),
           `dashboard  ${page.url}edge/`,
           admin,
-          `elsewhere  connect('${edge}')`,
+          `your code  connect('/edge') in the app, and connect('${edge}') elsewhere`,
         ]
   process.stdout.write(`\nWaypost is running.\n\n  ${lines.join('\n  ')}\n\nPress Ctrl-C to stop.\n`)
 }
@@ -141,7 +147,12 @@ interface Page {
 }
 
 /** Serves the application with Vite. Vite proxies `/edge` to the edge, and `/api/` to the application's own Worker or functions. */
-async function servePage(project: Project, edge: string, isShared: boolean): Promise<Page> {
+async function servePage(
+  project: Project,
+  edge: string,
+  port: number | undefined,
+  isShared: boolean,
+): Promise<Page> {
   const { createLogger, createServer, resolveConfig } = await project.vite()
   const { root, server: defaults } = await resolveConfig({ root: project.folder }, 'serve')
   const logger = createLogger('warn', { allowClearScreen: false })
@@ -158,6 +169,7 @@ async function servePage(project: Project, edge: string, isShared: boolean): Pro
     ...(!project.hasWorker && { appType: 'mpa', plugins: [devRoutes(root, project.functions && edge)] }),
     server: {
       host: isShared,
+      ...(port && { port, strictPort: true }),
       fs: { deny: [...defaults.fs.deny, ...SECRET_FILES] },
       proxy: {
         '^/edge($|[/?])': { target: edge, ws: true },
@@ -240,8 +252,11 @@ function startTool(project: Project, tool: 'vite' | 'wrangler', options: readonl
   const script = join(dirname(project.resolve(`${tool}/package.json`)), 'bin', `${tool}.js`)
   const child = spawn(process.execPath, [script, 'dev', ...options], {
     cwd: project.folder,
-    stdio: ['inherit', hidden ? 'pipe' : 'inherit', 'inherit'],
+    stdio: ['inherit', hidden ? 'pipe' : 'inherit', 'pipe'],
   })
+  // When wrangler 4.173 is told to stop, it exits without stopping its esbuild, which soon dies with a dump of its goroutines. That
+  // process inherits stderr, so we give the tool a pipe that closes when we exit, instead of our terminal.
+  child.stderr?.pipe(process.stderr)
   if (child.stdout !== null)
     createInterface(child.stdout).on(
       'line',
@@ -264,14 +279,14 @@ function stopSignal(): Promise<void> {
   })
 }
 
-/** Returns the requested port, or the first free one from 8787. */
-async function choosePort(requested: number | undefined): Promise<number> {
+/** Returns the requested port, or the first free one from 8787. `reserved` is a port that Vite is about to use. */
+async function choosePort(option: string, requested: number | undefined, reserved?: number): Promise<number> {
   const first = requested ?? EDGE_PORT
   const last = requested ?? EDGE_PORT + PORTS_TRIED_MAX
-  for (let port = first; port <= last; port++) if (await isFree(port)) return port
+  for (let port = first; port <= last; port++) if (port !== reserved && (await isFree(port))) return port
   throw new CommandError(
     requested === undefined ? `No port from ${first} to ${last} is free.` : `Port ${requested} is in use.`,
-    'Choose another one with `--port`.',
+    `Choose another one with \`${option}\`.`,
   )
 }
 

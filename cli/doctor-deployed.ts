@@ -221,7 +221,7 @@ async function peerRows(base: URL, access: string, venue: Venue): Promise<Row[]>
         ...turn,
         measured: `TURN ${text}`,
         state: works === undefined ? 'unknown' : works ? 'met' : 'missed',
-        advice: 'Calls behind strict NATs need TURN. docs/operations.md says how to set it up.',
+        advice: 'Calls behind strict NATs need TURN. The Operations guide says how to set it up.',
       },
     ]
   } catch (error) {

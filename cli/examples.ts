@@ -21,5 +21,11 @@ export function filesOf(example: string): ReadonlyMap<string, string> {
   const own = read(example)
   const isUsed = (name: string) => name === 'tsconfig.json' || own.join().includes(`../shared/${name}`)
   const files = [...own, ...read('shared').filter(([name]) => isUsed(name))]
-  return new Map(files.map(([name, text]) => [name, text.replaceAll('../shared/', './')]))
+  const hasServer = own.some(([name]) => name === 'tsconfig.worker.json')
+  const standalone = (text: string) => {
+    const plain = text.replaceAll('../shared/', './').replace(/^.* biome-ignore .*\n/gm, '')
+    // Unless the server has a tsconfig of its own, the main one must check any functions that the developer adds later.
+    return hasServer ? plain : plain.replace(', "functions.ts", "worker.ts"]', ']')
+  }
+  return new Map(files.map(([name, text]) => [name, standalone(text)]))
 }

@@ -9,7 +9,9 @@ import { isNodeRecent, runOnRecentNode } from './tools.ts'
 const summaries = Object.entries(COMMANDS).map(([name, { summary }]) => `  ${name.padEnd(10)} ${summary}\n`)
 const USAGE = `Usage: npx waypost <command>\n\n${summaries.join('')}\n${helpHint('<command>')}\n`
 
-const [name = '--help', ...args] = process.argv.slice(2)
+const words = process.argv.slice(2)
+// `help dev` means `dev --help`.
+const [name = '--help', ...args] = words[0] === 'help' ? [...words.slice(1), '--help'] : words
 
 async function run(): Promise<void> {
   if (name === '--version' || name === '-v') return void process.stdout.write(`${VERSION}\n`)

@@ -3,11 +3,11 @@
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, relative, resolve } from 'node:path'
 import { CommandError } from './command-error.ts'
-import { ensureDevVars } from './dev-vars.ts'
+import { ensureDevVars, ignoreInGit } from './dev-vars.ts'
 import { EXAMPLES, filesOf } from './examples.ts'
 import { BUILT_EDGE } from './local-edge.ts'
 import { type PackageJson, type Project, readPackageJson } from './project.ts'
-import { INSTALL_SCRIPTS, npmInstall, OWN_PACKAGE, testedVersion } from './tools.ts'
+import { INSTALL_SCRIPTS, isNodeRecent, npmInstall, OWN_PACKAGE, testedVersion } from './tools.ts'
 
 /** These tools are pinned to the versions that Waypost is tested with, because npm would choose older ones when it runs on an old Node. */
 const TOOLS = ['miniflare', 'node', 'typescript', 'vite', 'wrangler']
@@ -18,7 +18,7 @@ export const SECRETS: Readonly<Record<string, readonly string[]>> = {
   workspace: ['TOKEN_SECRET', 'IDENTITY_SECRET', 'CHAT_PASSWORD'],
 }
 
-const IGNORED = ['node_modules/', 'dist/', '.waypost/', '.wrangler/', '.dev.vars']
+const IGNORED = ['node_modules', 'dist', '.waypost', '.wrangler', '.dev.vars']
 
 /** Writes the files of the example, then installs what they need. Throws if any of the example's files already exists in the folder. */
 export function init(project: Project, example: string): void {
@@ -42,10 +42,13 @@ export function init(project: Project, example: string): void {
   ])
   if (!project.hasWorker) writeWorkerConfig(project, files.get('worker.ts'))
   if (example in SECRETS) ensureDevVars(folder, SECRETS[example])
-  if (!existsSync(join(folder, '.gitignore')))
-    writeFileSync(join(folder, '.gitignore'), `${IGNORED.join('\n')}\n`)
+  ignoreInGit(folder, IGNORED)
   process.stdout.write('Installing Vite, wrangler and Node. This downloads several hundred megabytes …\n')
   npmInstall(folder, `Fix the problem shown above, then run \`npm install\` in ${folder}.`)
+  if (!isNodeRecent())
+    process.stdout.write(
+      `\nnpm may warn (EBADENGINE) that Node ${process.versions.node} is too old for these tools. They run on the app's own copy of Node instead.\n`,
+    )
   const enter = relative(process.cwd(), folder)
   process.stdout.write(`\nDone. Start the app with:\n\n${enter && `  cd ${enter}\n`}  npx waypost dev\n`)
 }

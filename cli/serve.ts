@@ -104,8 +104,9 @@ export async function serve(project: Project, folder: string | undefined, option
   }).finally(() => rmSync(configFile)) // It contains the secrets, and workerd reads it only once.
 
   const origin = `http://${listen.replace(/^\*/, 'localhost').replace(/:\d+$/, '')}:${workerd.port}`
+  const app = project.hasWorker || (site ?? project.functions) ? `  your app  ${origin}/\n` : ''
   say(
-    `Waypost is running.\n  edge      ${origin}/edge/\n  data      ${cluster ?? state}\n  settings  ${settingsFile}`,
+    `Waypost is running.\n${app}  edge      ${origin}/edge/\n  data      ${cluster ?? state}\n  settings  ${settingsFile}`,
   )
   if (site === undefined && project.hasPage && !project.hasWorker)
     say('Your site is not served. Build it and name its folder, as in `npx waypost serve dist`.')

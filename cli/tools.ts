@@ -56,10 +56,10 @@ export function npmInstall(folder: string, hint: string): void {
   if (status !== 0) throw new CommandError('`npm install` failed.', hint)
 }
 
-/** wrangler and the client need Node 22.13 or newer. */
+/** wrangler needs Node 22.19 or newer. */
 export function isNodeRecent(): boolean {
   const [major = 0, minor = 0] = process.versions.node.split('.').map(Number)
-  return major > 22 || (major === 22 && minor >= 13)
+  return major > 22 || (major === 22 && minor >= 19)
 }
 
 /** Runs the current command again on a recent Node, and resolves to its exit code. */
@@ -74,7 +74,7 @@ export function runOnRecentNode(): Promise<number> {
   return new Promise((resolve, reject) => {
     child.once('exit', (code) => resolve(code ?? 1))
     child.once('error', ({ message }) => {
-      const hint = `Install Node 22.13 or newer. This is ${process.versions.node}.`
+      const hint = `Install Node 22.19 or newer. This is ${process.versions.node}.`
       reject(new CommandError(`The downloaded Node does not start: ${message}`, hint))
     })
   })

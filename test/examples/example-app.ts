@@ -51,7 +51,8 @@ export class ExampleApp {
 
   /** Runs `waypost dev`. Resolves when it has printed the address of the app. */
   async dev(...args: string[]): Promise<{ readonly url: string; stop(): Promise<unknown> }> {
-    const all = [CLI, 'dev', ...args, '--port', `${await freePort()}`]
+    const port = await freePort()
+    const all = [CLI, 'dev', ...args, '--port', `${port}`, '--edge-port', `${await freePort()}`]
     const child = spawn(process.execPath, all, {
       cwd: this.folder,
       env,
@@ -67,7 +68,8 @@ export class ExampleApp {
       child.stdout.on('data', (chunk: Buffer) => {
         output += chunk.toString()
         const url = /your app +(\S+)\/ /.exec(output)?.[1]
-        if (url !== undefined) resolve({ url, stop })
+        if (url?.endsWith(`:${port}`)) resolve({ url, stop })
+        else if (url !== undefined) void stop()
       })
       void ended.then(() => reject(new Error(`waypost dev exited:\n${output}`)))
     })

@@ -2,6 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { COMMANDS } from '../../cli/commands.ts'
+import { filesOf } from '../../cli/examples.ts'
 import { runCli } from '../support/cli.ts'
 
 // `wrangler` passes all its arguments on.
@@ -24,4 +25,13 @@ it.each([
   [['constructor'], 'There is no command "constructor"'],
 ])('`waypost %j` fails with a clear message', async (args, message) => {
   expect(await runCli(args)).toEqual({ code: 1, output: expect.stringContaining(message) })
+})
+
+it('`waypost help` lists the commands, or explains the one that it is given', async () => {
+  expect((await runCli(['help'])).output).toContain('Usage: npx waypost <command>')
+  expect((await runCli(['help', 'dev'])).output).toContain('Usage: npx waypost dev ')
+})
+
+it('the starter has no comments for our linter, and does not exclude functions from its type check', () => {
+  expect([...filesOf('chat').values()].join()).not.toMatch(/biome-ignore|"functions\.ts"/)
 })

@@ -82,7 +82,7 @@ it('requires `account_id` if the user has two accounts, and creates no admin tok
   app.write('wrangler.toml', `account_id = "${work.id}"\n[vars]\nFEATURES = "peerjs"\n`)
   const { ok, output } = await deploy({ CI: 'true' })
   expect(ok, output).toBe(true)
-  expect(output).toContain('npx wrangler secret put ADMIN_TOKEN --name chat')
+  expect(output).toContain('npx waypost wrangler secret put ADMIN_TOKEN --name chat')
   expect(Object.keys(api.secrets)).toEqual(['PASS_SECRET'])
   expect(api.uploads.map((upload) => [upload.account, featuresIn(upload)])).toEqual([[work.id, ['peerjs']]])
 })

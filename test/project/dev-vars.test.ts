@@ -67,3 +67,13 @@ it('writes the settings to a file that git ignores', () =>
 it('is named in the error about a missing secret, because `wrangler secret put` does not help under `vite dev`', () => {
   expect(() => requiredSecret('PASS_SECRET', undefined)).toThrow(DEV_VARS)
 })
+
+it.each([
+  [undefined, '.dev.vars\n'],
+  ['.dev.vars.old', '.dev.vars.old\n.dev.vars\n'],
+  ['.dev.vars*\r\n', '.dev.vars*\r\n'],
+])('makes sure that an application’s .gitignore of %j lists the file', (before, after) => {
+  if (before !== undefined) writeFileSync(join(folder, '.gitignore'), before)
+  ensureDevVars(folder)
+  expect(readFileSync(join(folder, '.gitignore'), 'utf8')).toBe(after)
+})

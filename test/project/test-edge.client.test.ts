@@ -75,8 +75,10 @@ it('serves the dashboard and rooms with `waypost dev --cloud`, and prints the bi
   for (const stream of [child.stdout, child.stderr]) stream.on('data', (chunk) => (output += chunk))
   try {
     await expect.poll(() => output).toContain('Waypost is running')
-    expect(await (await fetch(`http://127.0.0.1:${port}/`)).text()).toContain('<title>')
-    await using waypost = await connect(`http://127.0.0.1:${port}`)
+    expect(output).toContain(`connect('http://localhost:${port}/edge')`)
+    for (const path of ['/', '/edge/'])
+      expect(await (await fetch(`http://127.0.0.1:${port}${path}`)).text()).toContain('<title>')
+    await using waypost = await connect(`http://127.0.0.1:${port}/edge`)
     await waypost.join('lobby')
     await expect
       .poll(() => output)
