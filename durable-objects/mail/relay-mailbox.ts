@@ -11,6 +11,7 @@ import type { PassSecrets } from '../../protocol/core/admission/keys.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
+import { NOTHING, plus } from '../../protocol/core/edge/budget/machine.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import {
@@ -233,8 +234,9 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   async putBatch(audience: Uint8Array, body: Uint8Array, address?: string, payer?: Payer) {
     const results: PutResult[] = []
     try {
-      for (const request of trySplitPutBatch(body) ?? []) {
-        const result = await this.put(audience, request, address, payer)
+      const requests = trySplitPutBatch(body) ?? []
+      for (const request of requests) {
+        const result = await this.put(audience, request, address, payer, results.length === 0 ? requests : [])
         results.push(result)
         if (!result.outcome.ok || result.sender === 'stranger') break
       }
@@ -245,7 +247,14 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return results
   }
 
-  async put(audience: Uint8Array, bytes: Uint8Array, address?: string, payer?: Payer): Promise<PutResult> {
+  /** `batch` holds all requests of the batch that this one begins, so that a single draw from the storage budget can cover them. */
+  async put(
+    audience: Uint8Array,
+    bytes: Uint8Array,
+    address?: string,
+    payer?: Payer,
+    batch: readonly Uint8Array[] = [],
+  ): Promise<PutResult> {
     const request = tryDecodePutRequest(bytes)
     if (request === undefined) return { outcome: refused('malformed') }
     if (!this.opened()) return { outcome: refused('no-such-mailbox') }
@@ -258,7 +267,12 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     const proven = await this.#proofs
       .verify(request, audience, address, this.#owner.access())
       .then(async (verdict) => {
-        if (typeof verdict !== 'string') await this.#budget.pay(payer, cost)
+        if (typeof verdict === 'string') return verdict
+        if (verdict.sender === 'contact' && batch.length > 1) {
+          const costs = batch.map(({ length }) => envelopeCost(length, ttlS * 1_000, pushRows))
+          await this.#budget.reserve(payer, { ...cost, ...costs.reduce(plus, NOTHING) })
+        }
+        await this.#budget.pay(payer, cost)
         return verdict
       })
       .finally(() => this.#verifying--)
