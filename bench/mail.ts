@@ -4,8 +4,6 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import type { Waypost } from '../client/index.ts'
-import type { DeviceList } from '../protocol/mail/mailbox/devices.ts'
 import { BARE, type Benchmark, inTurns, progress, type Row, sleep, WAYPOST, within } from './benchmark.ts'
 import { deployedWorker } from './deployed-edge.ts'
 import { cpuCost } from './process-cost.ts'
@@ -41,19 +39,6 @@ const LOADS = [
   },
 ]
 
-/**
- * A new identity creates its mailbox in the background. Mail that is sent before the mailbox lists a device either fails, or starts a
- * session that later messages do not use, in which case the sender remains a stranger.
- */
-async function mailboxCreated(port: number, owner: Waypost): Promise<void> {
-  for (let attempt = 0; attempt < 50; attempt++) {
-    await sleep(200)
-    const response = await fetch(`http://127.0.0.1:${port}/edge/v1/mailboxes/${owner.id}/devices`)
-    if (((await response.json()) as DeviceList).devices.length > 0) return
-  }
-  throw new Error('a client did not create its mailbox')
-}
-
 /** Connects two people, who exchange a message in each direction and so become contacts. Then the recipient goes offline. */
 async function waypostSender(stack: AsyncDisposableStack, port: number, sender: Visitor): Promise<Send> {
   const directory = stack.adopt(mkdtempSync(join(tmpdir(), 'waypost-bench-')), (path) =>
@@ -67,7 +52,6 @@ async function waypostSender(stack: AsyncDisposableStack, port: number, sender: 
     [recipient, bob, ada],
   ] as const) {
     const received = new Promise((resolve) => to.channel('mail').on('message', resolve))
-    await mailboxCreated(port, to)
     const sent = visitor.does(() => from.channel('mail').send(TEXT, { to: to.id, timeoutMs: SEND_MS_MAX }))
     await within(SEND_MS_MAX, 'the first mail', Promise.all([sent, received]))
   }

@@ -485,6 +485,15 @@ export interface MailOptions extends SendOptions {
    * await dm.send('Hi', { to: { userId: 'bob' }, copyToSelf: true })
    */
   readonly copyToSelf?: boolean
+  /**
+   * If the user has signed out of every device, the message waits at the edge for their next login, for at most 7 days. Without this
+   * option, `send()` rejects with `peer-unreachable` in that case. Such a message is encrypted with the user's long-term key, so it has no
+   * forward secrecy. A dishonest edge can force that for any message with this option, but still cannot read it. Default: false.
+   *
+   * @example
+   * await mentions.send({ card: 7 }, { to: { userId: 'bob' }, keepForNextLogin: true })
+   */
+  readonly keepForNextLogin?: boolean
 }
 
 /** What `send()` resolves to: the id of the message, and the path that it took. */

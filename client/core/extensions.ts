@@ -39,7 +39,7 @@ export interface Extensions extends DirectExtensions, SignOutHooks {
 }
 
 /** Options of `send()` that the core passes on to the message router, which validates them. Without a router, they have no effect. */
-export const ROUTER_OPTIONS: readonly (keyof MailOptions)[] = ['ttlMs', 'copyToSelf']
+export const ROUTER_OPTIONS: readonly (keyof MailOptions)[] = ['ttlMs', 'copyToSelf', 'keepForNextLogin']
 
 export interface MessageRouter {
   /** Called by `host.extend()`, to give the router access to the client's channels. */

@@ -54,6 +54,7 @@ export interface OutgoingMessage {
   readonly priority: Priority
   /** Undefined for the default lifetime. */
   readonly ttlMs: number | undefined
+  readonly keepForNextLogin?: boolean
   readonly signal: AbortSignal | undefined
   /** Whether there was a link to the peer when the application sent the message. */
   readonly isConnected: boolean
@@ -327,6 +328,7 @@ class ChannelRouter implements MessageRouter {
   ): Promise<Via> {
     await this.#host.allOpen // If mail failed to load, this tries again.
     const { priority = 'normal', ttlMs, signal } = options
+    const keepForNextLogin = options.keepForNextLogin === true && to !== this.#host.self.id
     const link: MessageLink = {
       endpoint: () => this.#endpointOf(to, userId)?.connectionId,
       send: async (timeoutMs) => {
@@ -335,8 +337,8 @@ class ChannelRouter implements MessageRouter {
         return this.#port.sendByLink(endpoint, data, { ...options, timeoutMs })
       },
     }
-    if (this.#mail !== undefined)
-      return (await this.#mail.send({ to, id, data, priority, ttlMs, signal, isConnected, link })).via
+    const message = { to, id, data, priority, ttlMs, keepForNextLogin, signal, isConnected, link }
+    if (this.#mail !== undefined) return (await this.#mail.send(message)).via
     if (isConnected) return this.#port.sendByLink(to, data, options)
     throw this.#unavailable(to)
   }

@@ -67,10 +67,12 @@ export class DeviceDirectory {
 
   async #fetch(peer: PeerId): Promise<DeviceList | undefined> {
     const { apis, areAll } = this.#servers()
+    let empty: DeviceList = { devices: [] }
     for (const api of apis) {
       const list = await api.getDevices(peer)
       if (list?.devices.length !== 0) return list
+      if (list.removal) empty = list
     }
-    return areAll ? { devices: [peer] } : undefined
+    return areAll ? empty : undefined
   }
 }

@@ -22,8 +22,9 @@ import {
 } from '../../protocol/mail/limits.ts'
 import { deviceAddress } from '../../protocol/mail/mailbox/devices.ts'
 import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
-import { type Storage, wallClockMs } from '../core/index.ts'
+import { type FeatureHost, type Storage, wallClockMs } from '../core/index.ts'
 import type { MessageOutlet } from './channel-router.ts'
+import { openWithSealingKey } from './next-login.ts'
 import type { MailState } from './state.ts'
 import { type Changes, IN, type InRecord, PART, packIn, partName, unpackIn } from './storage.ts'
 
@@ -195,6 +196,7 @@ interface Batch {
 }
 
 export class EnvelopeReader {
+  readonly #host: FeatureHost
   readonly #state: MailState
   readonly #outlet: Omit<MessageOutlet, 'report'>
   readonly #listener: ReaderListener
@@ -211,7 +213,13 @@ export class EnvelopeReader {
   /** Messages that the application has handled, but whose deletion is not committed yet. */
   #undeleted = 0
 
-  constructor(state: MailState, outlet: Omit<MessageOutlet, 'report'>, listener: ReaderListener) {
+  constructor(
+    state: MailState,
+    host: FeatureHost,
+    outlet: Omit<MessageOutlet, 'report'>,
+    listener: ReaderListener,
+  ) {
+    this.#host = host
     this.#state = state
     this.#outlet = outlet
     this.#listener = listener
@@ -343,7 +351,10 @@ export class EnvelopeReader {
   async #open(received: ReceivedEnvelope, batch: Batch): Promise<void> {
     const state = this.#state
     const me = { id: state.me.id, prekeys: state.prekeys, sessionRecords: state.sessionRecords }
-    const opened = await openEnvelope(state.suite, me, received.envelope.slice(), wallClockMs())
+    const envelope = received.envelope.slice()
+    let opened = await openEnvelope(state.suite, me, envelope, wallClockMs())
+    const isForDevice = opened.kind !== 'drop' || opened.reason !== 'not-for-us'
+    if (!isForDevice) opened = await openWithSealingKey(this.#host, envelope)
     if (opened.kind === 'drop') {
       // A replay is normal: we read the envelope before, but our acknowledgement was lost.
       if (opened.reason === 'replayed') return
@@ -356,16 +367,20 @@ export class EnvelopeReader {
     if (!state.has(address) && !state.makeRoom(batch.changes)) return this.#listener.dropped('too-much-held')
     const peer = state.peer(address)
     const accessKey = content?.accessKey?.slice() ?? peer.accessKey
-    const sessionRecord = await withProof(state.suite, opened.sessionRecord, content?.proof)
-    const confirmed = content?.receipts?.map(({ id }) => toBase64url(id)) ?? []
-    const unconfirmed = peer.unconfirmed.filter(({ id }) => !confirmed.includes(id))
-    state.setPrekeys(opened.prekeys, batch.changes)
-    state.setPeer(address, { ...peer, sessionRecord, accessKey, unconfirmed }, batch.changes)
+    // Our former devices have the sealing key too, so an envelope for that key must not affect sessions, known keys or receipts.
+    const receipts = (isForDevice && content?.receipts) || []
+    if (isForDevice) {
+      const sessionRecord = await withProof(state.suite, opened.sessionRecord, content?.proof)
+      const confirmed = receipts.map(({ id }) => toBase64url(id))
+      const unconfirmed = peer.unconfirmed.filter(({ id }) => !confirmed.includes(id))
+      state.setPrekeys(opened.prekeys, batch.changes)
+      state.setPeer(address, { ...peer, sessionRecord, accessKey, unconfirmed }, batch.changes)
+    } else if (peer.accessKey === undefined) state.setPeer(address, { ...peer, accessKey }, batch.changes)
     // The session is updated even for a blocked peer, so that its mail can still be decrypted after it is unblocked. A blocked peer gets no
     // receipt.
     if (await this.#outlet.isBlocked(from)) return this.#listener.dropped('stranger')
     if (content === undefined) return this.#listener.dropped('malformed')
-    for (const receipt of content.receipts ?? [])
+    for (const receipt of receipts)
       batch.receipts.push({ from, receipt: { ...receipt, id: receipt.id.slice() } })
     const { message, part } = content
     const { priority } = received

@@ -27,9 +27,12 @@ export async function openMail(waypost: Waypost): Promise<void> {
   try {
     const users = usersOf(waypost)
     // A device that the edge refuses to enrol must not open a mailbox.
-    const [{ Mail, hasUnsentMail }] = await Promise.all([import('./mail.ts'), users.ready])
+    const [{ Mail, describeUnsentMail }] = await Promise.all([import('./mail.ts'), users.ready])
     const mail = new Mail(host, users)
-    host.extend({ hasUnsent: (storageOf) => hasUnsentMail(storageOf('mail')) })
+    host.extend({
+      describeUnsent: (storageOf) => describeUnsentMail(storageOf('mail')),
+      flushReceipts: () => mail.flushReceipts(),
+    })
     host.showStatus(() => mail.status)
     host.onClose(() => mail.close())
   } catch (error) {

@@ -425,14 +425,15 @@ export class MessageSender {
 
   #add(outbox: Outbox, id: string, message: MailedMessage, isHeld: boolean): void {
     if (outbox.has(id)) return // An earlier leader stored it.
-    const { to, priority, data, ttlMs = MAIL_TTL_MS } = message
+    const { to, priority, data, ttlMs = MAIL_TTL_MS, keepForNextLogin = false } = message
     if (outbox.size >= MAIL_OUTBOX_MESSAGES_MAX || outbox.bytes + data.length > MAIL_OUTBOX_BYTES_MAX) {
       if (isHeld) return // There may be room by the time it is released.
       const problem = `the outbox is full (${MAIL_OUTBOX_MESSAGES_MAX} messages, or ${MAIL_OUTBOX_BYTES_MAX} bytes)`
       return this.#mailFailed(id, new WaypostError('queue-full', problem))
     }
     const sentAtMs = wallClockMs()
-    outbox.add(id, { to, priority, sentAtMs, expiresAtMs: sentAtMs + ttlMs }, partsOf(data), isHeld)
+    const record = { to, priority, sentAtMs, expiresAtMs: sentAtMs + ttlMs, keepForNextLogin }
+    outbox.add(id, record, partsOf(data), isHeld)
   }
 
   #cancel(id: string): void {

@@ -87,9 +87,13 @@ export function bytesOf({ parts }: OutboxMessage): number {
   return parts.reduce((sum, part) => sum + part.length, 0)
 }
 
-/** Resolves to true if the stored outbox has a message that has not reached its recipient. Receipts and extra copies do not count. */
-export async function hasUnsentMail(storage: Storage): Promise<boolean> {
-  const isMessage = (id: string, bytes: Uint8Array) =>
-    !id.includes('/') && !id.endsWith(COPY_SUFFIX) && unpackOut(bytes)?.isMessage
-  return (await storage.list(OUT)).some(([name, bytes]) => isMessage(name.slice(OUT.length), bytes))
+/** Describes the stored messages that have not reached their recipients, if there are any. Receipts and extra copies do not count. */
+export async function describeUnsentMail(storage: Storage): Promise<string | undefined> {
+  const recipients = (await storage.list(OUT)).flatMap(([name, bytes]) => {
+    const record = name.includes('/', OUT.length) || name.endsWith(COPY_SUFFIX) ? undefined : unpackOut(bytes)
+    return record?.isMessage ? [record.to] : []
+  })
+  const { length } = recipients
+  if (length === 0) return undefined
+  return `${length} message${length > 1 ? 's' : ''} to ${[...new Set(recipients)].join(', ')}`
 }

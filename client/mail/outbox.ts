@@ -5,9 +5,15 @@
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { sleep } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { Bundle } from '../../protocol/mail/crypto/prekey-publication.ts'
-import { abandonSessions, deviceProof, seal } from '../../protocol/mail/crypto/session-record.ts'
+import {
+  abandonSessions,
+  deviceProof,
+  newSessionRecord,
+  seal,
+} from '../../protocol/mail/crypto/session-record.ts'
 import { encodeContent } from '../../protocol/mail/envelope-content.ts'
 import { ENVELOPE_ID_BYTES, type MailRefusal } from '../../protocol/mail/frames.ts'
 import {
@@ -23,11 +29,12 @@ import {
   type OutboxInput,
   OutboxMachine,
 } from '../../protocol/mail/outbox.ts'
-import { MachineRunner, nowMs, setAlarm, type Time, wallClockMs } from '../core/index.ts'
+import { type FeatureHost, MachineRunner, nowMs, setAlarm, type Time, wallClockMs } from '../core/index.ts'
 import type { DeviceDirectory } from './devices.ts'
 import { MailboxAccess } from './mailbox-access.ts'
 import type { HashedPut, MailboxApi } from './mailbox-api.ts'
 import type { MailServers } from './mailboxes.ts'
+import { sealingBundle } from './next-login.ts'
 import {
   bytesOf,
   COPY_SUFFIX,
@@ -59,7 +66,15 @@ export interface OutboxListener {
   error(problem: unknown): void
 }
 
-type Recipients = Map<DeviceAddress, Bundle | undefined>
+/** The devices to encrypt for, or the sealing key of a user who has none. */
+type Recipients = Map<DeviceAddress, Bundle | undefined> | Bundle
+
+/**
+ * A new identity creates its mailbox after `connect()` has resolved, and until then it looks like a peer that will never have one. We
+ * therefore keep looking for this long after `send()`, before the message fails with `peer-unreachable`.
+ */
+const NEW_MAILBOX_WAIT_MS = 5_000
+const NEW_MAILBOX_POLL_MS = 1_000
 
 /** After one of these refusals, we give up on the device's mailbox instead of retrying. */
 const FINAL_REFUSALS: readonly string[] = ['no-such-mailbox', 'over-quota', 'blocked']
@@ -80,6 +95,7 @@ function forwardClock(): Time {
 type StoredMessages = readonly (readonly [id: string, message: OutboxMessage])[]
 
 export class Outbox {
+  readonly #host: FeatureHost
   readonly #state: MailState
   readonly #devices: DeviceDirectory
   readonly #servers: () => MailServers
@@ -98,14 +114,15 @@ export class Outbox {
 
   constructor(
     state: MailState,
-    network: string,
+    host: FeatureHost,
     servers: () => MailServers,
     devices: DeviceDirectory,
     listener: OutboxListener,
   ) {
+    this.#host = host
     this.#state = state
     this.#devices = devices
-    this.#access = new MailboxAccess(state, network, servers)
+    this.#access = new MailboxAccess(state, host.network, servers)
     this.#servers = servers
     this.#listener = listener
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect), this.#clock)
@@ -157,9 +174,10 @@ export class Outbox {
     return this.#machine.has(id)
   }
 
-  /** Returns true if an envelope with only receipts is still waiting to be sent to this peer. */
-  hasReceiptsFor(to: PeerId): boolean {
-    for (const { record } of this.#messages.values()) if (!record.isMessage && record.to === to) return true
+  /** Returns true if an envelope with only receipts is still waiting to be sent to this peer, or to any peer if none is given. */
+  hasReceiptsFor(to?: PeerId): boolean {
+    for (const { record } of this.#messages.values())
+      if (!record.isMessage && (to === undefined || record.to === to)) return true
     return false
   }
 
@@ -169,7 +187,7 @@ export class Outbox {
    */
   add(
     id: string,
-    record: Pick<OutRecord, 'to' | 'priority' | 'sentAtMs' | 'expiresAtMs'>,
+    record: Pick<OutRecord, 'to' | 'priority' | 'sentAtMs' | 'expiresAtMs' | 'keepForNextLogin'>,
     parts: readonly Uint8Array[],
     isOnLink: boolean,
   ): void {
@@ -315,8 +333,9 @@ export class Outbox {
    * prekeys are skipped.
    */
   async #recipientsOf(record: OutRecord): Promise<Recipients | 'no-mailbox' | 'later' | WaypostError> {
-    const { to, isMessage, sentAtMs } = record
-    const list = await this.#devices.listOf(to, isMessage ? sentAtMs : 0)
+    const { to, isMessage } = record
+    const list = await (isMessage ? this.#awaitDevices(record) : this.#devices.listOf(to, 0))
+    if (isMessage && list?.devices.length === 0 && list.removal) return this.#nextLoginOf(record)
     const listed = list?.devices.map((device) => deviceAddress(to, device as PeerId))
     const addresses = isMessage ? listed : this.#state.devicesWithAccessKey(to)
     if (addresses === undefined) return 'later'
@@ -330,6 +349,37 @@ export class Outbox {
       else if (why !== 'later') why = bundle
     }
     return recipients.size > 0 ? recipients : why
+  }
+
+  /** Returns the peer's device list, after giving a new identity the time to create its mailbox. */
+  async #awaitDevices({ to, sentAtMs }: OutRecord): Promise<DeviceList | undefined> {
+    const endMs = nowMs() + NEW_MAILBOX_WAIT_MS - Math.max(0, wallClockMs() - sentAtMs)
+    let list = await this.#devices.listOf(to, sentAtMs)
+    // If the peer has connected, waiting would hold up later messages that the link can carry.
+    while (
+      list?.devices.length === 0 &&
+      !list.removal &&
+      nowMs() < endMs &&
+      !this.#listener.isConnected(to)
+    ) {
+      await sleep(NEW_MAILBOX_POLL_MS)
+      list = await this.#devices.listOf(to, wallClockMs())
+    }
+    return list
+  }
+
+  /** Returns the sealing key of a user whose devices are all gone, if the application has allowed its use for this message. */
+  async #nextLoginOf({ to, keepForNextLogin }: OutRecord) {
+    if (!keepForNextLogin)
+      return new WaypostError('peer-unreachable', `all devices of ${to} have signed out or been removed`, {
+        hint: 'The message was not sent. To let it wait at the edge, send it with `keepForNextLogin: true`.',
+      })
+    return sealingBundle(this.#host, to).catch((error: WaypostError) => {
+      if (error.code === 'user-unknown') return 'no-mailbox' as const
+      if (['unverified', 'not-allowed', 'quota'].includes(error.code)) return error
+      this.#listener.error(error)
+      return 'later' as const
+    })
   }
 
   /**
@@ -359,16 +409,19 @@ export class Outbox {
     const message = this.#messages.get(id)
     if (message === undefined) return undefined
     const me = { identity: state.me, mailbox: state.device }
-    const receipts = state.receiptsFor(to).slice(0, MAIL_RECEIPTS_MAX)
+    const isForDevices = recipients instanceof Map
+    const bundles = isForDevices ? recipients : new Map([[to, recipients]])
+    const receipts = isForDevices ? state.receiptsFor(to).slice(0, MAIL_RECEIPTS_MAX) : []
     const envelopes: Uint8Array[] = []
     const sessions: { address: DeviceAddress; before: PeerState; after: PeerState }[] = []
-    for (const [address, bundle] of recipients) {
+    for (const [address, bundle] of bundles) {
       const before = state.peer(address)
       // A peer to whom we only ever send receipts does not get our access key, and so still needs a proof of work. Others get it every
       // time, because someone who posed as this device may have given them a wrong one.
       const hasOurKey = before.hasOurKey || message.record.isMessage
       const accessKey = hasOurKey ? state.accessKey : undefined
       let { sessionRecord, unconfirmed } = before
+      if (!isForDevices) sessionRecord = newSessionRecord(recipients.owner, wallClockMs())
       const proof = await deviceProof(state.suite, sessionRecord, wallClockMs())
       for (const [i, content] of contentsOf(id, message, { receipts, accessKey, proof }).entries()) {
         const options = { nowMs: wallClockMs(), bundle: i === 0 ? bundle : undefined }
@@ -381,14 +434,15 @@ export class Outbox {
         const sent = { envelopeId, id: message.record.isMessage ? id : '' }
         unconfirmed = [...unconfirmed, sent].slice(-MAIL_UNREADABLE_MAX)
       }
-      sessions.push({ address, before, after: { ...before, sessionRecord, hasOurKey, unconfirmed } })
+      if (isForDevices)
+        sessions.push({ address, before, after: { ...before, sessionRecord, hasOurKey, unconfirmed } })
     }
     const encrypted: OutboxMessage = {
       record: {
         ...message.record,
         parts: envelopes.length,
         stored: 0,
-        addresses: [...recipients.keys()],
+        addresses: [...bundles.keys()],
         receipts,
       },
       parts: envelopes,
@@ -480,14 +534,15 @@ export class Outbox {
       const envelope = message?.parts[index]
       if (message === undefined || envelope === undefined || mailboxOf(message, index) !== mailbox) break
       bytes += envelope.length
-      // This leaves at least 4 KiB for the other fields. It also keeps messages with several parts out of batches, because their first
-      // envelope has the maximum size.
+      // This leaves at least 4 KiB for the other fields.
       if (puts.length > 0 && bytes >= MAIL_ENVELOPE_BYTES_MAX) break
       const digest = await this.#state.suite.hash.sha256(envelope)
       const proof = await this.#access.prove(api, mailbox, accessKey, digest)
       if (typeof proof !== 'object') return proof
       const ttlS = Math.max(1, Math.ceil((message.record.expiresAtMs - wallClockMs()) / 1_000))
       puts.push({ id, message, digest, priority: message.record.priority, ttlS, proof, envelope })
+      // The next message must not overtake the remaining parts of this one.
+      if (message.parts.length > message.record.addresses.length) break
     }
     return puts
   }

@@ -25,6 +25,10 @@ export class Receipts {
     this.#sender = sender
   }
 
+  get isSendingByLink(): boolean {
+    return this.#sending.size > 0
+  }
+
   /** Sends the receipts left over from earlier runs. */
   restore(): void {
     for (const peer of this.#state.peersWithReceipts) this.sendSoon(peer)

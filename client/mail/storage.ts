@@ -70,6 +70,7 @@ const OUT_RECORD = t.record({
   expiresAtMs: t.u64,
   /** False if the envelope carries only receipts. */
   isMessage: t.flag,
+  keepForNextLogin: t.flag,
   parts: t.u16,
   /** How many of the envelopes have been stored by mailboxes. It is undefined until the parts are encrypted. */
   stored: t.sized(t.optional(t.u16), t.u8),

@@ -22,6 +22,8 @@ export type MailedMessage = Omit<OutgoingMessage, 'isConnected' | 'link' | 'sign
 export type TabMessage =
   /** A follower sends `ping` to check that there is a leader, and the leader replies with `pong`. */
   | { readonly kind: 'ping' | 'pong' }
+  /** A follower that is signing out asks the leader to send all receipts now, and the leader reports when it has. */
+  | { readonly kind: 'flushReceipts' | 'receiptsFlushed' }
   /** This tab is the new leader. The other tabs then resend their pending messages to it. */
   | { readonly kind: 'elected' }
   /** This tab is no longer the leader. */

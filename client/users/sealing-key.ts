@@ -1,5 +1,6 @@
 // Each enrolled identity publishes a signed sealing key in the user directory, so that others can encrypt for it while it is offline. Unlike
-// a prekey, this key is the same on all devices and never expires, so it gives no forward secrecy. Shared documents use it.
+// a prekey, this key is the same on all devices and never expires, so it gives no forward secrecy. Shared documents use it, and so does
+// mail that is kept for a user's next login.
 
 import * as t from '../../protocol/core/base/codec.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -14,9 +15,13 @@ import { request } from './requests.ts'
 
 export type UserKeys = UserRecord & t.Infer<typeof PUBLISHED_KEYS>
 
-export async function sealingKeysOf({ suite, waypost, client }: FeatureHost, identity?: Identity) {
+export function sealingSeedOf({ waypost, client }: FeatureHost, identity?: Identity) {
   const { secret } = identity ? client.keysOf(identity, 'users') : hostOf(waypost, 'users')
-  return suite.kem.keyPair(await secret('sealing'))
+  return secret('sealing')
+}
+
+export async function sealingKeysOf(host: FeatureHost, identity?: Identity) {
+  return host.suite.kem.keyPair(await sealingSeedOf(host, identity))
 }
 
 /** Resolves to what this identity publishes, in base64url. */

@@ -30,7 +30,7 @@ export function useDirectMessages(waypost: Waypost, me: string) {
 
   const send = async (userId: string, text: string) => {
     if (mail === undefined) return
-    const sending = mail.send(text, { to: { userId } })
+    const sending = mail.send(text, { to: { userId }, keepForNextLogin: true })
     const key = `${me} ${sending.id}`
     stored?.set(key, { id: key, from: me, partner: userId, text, sentAt: Date.now() })
     await sending.catch((error: WaypostError) => {

@@ -3,6 +3,8 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { hostOf } from '../../client/core/index.ts'
 import type { Contact, MailReceipt, MessageInfo, Room, Waypost } from '../../client/index.ts'
+import { MailboxApi } from '../../client/mail/mailbox-api.ts'
+import { openWithSealingKey } from '../../client/mail/next-login.ts'
 import { UserLookups } from '../../client/mail/user-lookups.ts'
 import type { Users } from '../../client/users/index.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -255,6 +257,94 @@ it('a first message gets no 401 from a closed edge', async () => {
     type === 'fulfilled' ? [value] : [],
   )
   expect(responses.filter(({ url, status }) => status === 401 && url.includes('/mailboxes/'))).toEqual([])
+})
+
+it('mail to yourself is refused with a code', async () => {
+  const { dm, user, waypost } = await openTab(newUser('ada'))
+  for (const to of [user, waypost.id]) expect(await codeOf(dm.send('Hi', { to }))).toBe('not-allowed')
+})
+
+it('mail to a mailbox that does not list its device yet waits, and is then encrypted for that device', {
+  tags: ['slow'],
+}, async () => {
+  const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
+  vi.spyOn(MailboxApi.prototype, 'getDevices').mockResolvedValueOnce({ devices: [] })
+  const put = vi.spyOn(MailboxApi.prototype, 'put')
+  await ada.dm.send('one', { to: bob.user })
+  await expect.poll(bob.texts).toEqual(['one'])
+  await bob.dm.send('two', { to: ada.user })
+  await expect.poll(ada.texts).toEqual(['two'])
+  await ada.dm.send('three', { to: bob.user })
+  const messages = put.mock.calls.flatMap(([, puts]) => puts).filter(({ priority }) => priority === 'normal')
+  expect(messages.map(({ proof }) => proof.kind)).toEqual(['proofOfWork', 'access', 'access'])
+})
+
+describe('when a user signs out', { tags: ['slow'] }, () => {
+  it.for(['leading', 'second'])('in the %s tab, the receipts are sent first', async (which) => {
+    const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
+    const tab = which === 'second' ? await openTab(bob.user.userId) : bob
+    const received = new Promise((resolve) => tab.dm.on('message', (text) => void resolve(text)))
+    const signedOut = received.then(() => tab.waypost.signOut({ timeoutMs: 60_000 }))
+    const [{ id }] = await Promise.all([ada.dm.send('Hi', { to: bob.user }), signedOut])
+    await expect.poll(() => ada.states(id)).toEqual(['delivered', 'read'])
+  })
+
+  it('mail is either refused or kept for the next login, and the sender can sign out too', async () => {
+    const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
+    const phone = await open(bob.user.userId, 2)
+    await ada.dm.send('before', { to: bob.user })
+    for (const { waypost } of [bob, phone]) await waypost.signOut()
+    await expect(ada.dm.send('refused', { to: bob.user })).rejects.toMatchObject({
+      code: 'peer-unreachable',
+      message: expect.stringContaining('signed out'),
+      hint: expect.stringContaining('keepForNextLogin'),
+    })
+    const texts = ['one', 'x'.repeat(300_000), 'three']
+    await Promise.all(texts.map((text) => ada.dm.send(text, { to: bob.user, keepForNextLogin: true })))
+    await ada.waypost.signOut()
+    const next = await open(bob.user.userId, 3)
+    await expect.poll(() => next.received).toMatchObject(texts.map((text) => ({ text, from: ada.contact })))
+  })
+
+  it('mail for the next login survives a reload of its sender, and gets receipts', async () => {
+    const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
+    await Promise.all([ada.waypost.close(), bob.waypost.signOut()])
+    const offline = await openUser(edge.url, ada.user.userId, 1, withOutage)
+    const sending = offline.channel('dm').send('Hi', { to: bob.waypost.id, keepForNextLogin: true })
+    const outcome = codeOf(sending)
+    await expect.poll(() => hostOf(offline, 'mail').storage.list('out/')).not.toEqual([])
+    await offline.close()
+    expect(await outcome).toBe('closed')
+    const again = await open(ada.user.userId)
+    await expect.poll(() => again.waypost.status().unsent).toBe(0)
+    await expect.poll((await open(bob.user.userId)).texts).toEqual(['Hi'])
+    await expect.poll(() => again.states(sending.id)).toEqual(['delivered', 'read'])
+  })
+
+  it('according to a lying edge, only the message that allows it is encrypted with the long-term key', async () => {
+    const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
+    const put = vi.spyOn(MailboxApi.prototype, 'put')
+    const lie = vi
+      .spyOn(MailboxApi.prototype, 'getDevices')
+      .mockResolvedValue({ devices: [], removal: 'past' })
+    await ada.dm.send('weak', { to: bob.user, keepForNextLogin: true })
+    expect(await codeOf(ada.dm.send('refused', { to: bob.user }))).toBe('peer-unreachable')
+    lie.mockRestore()
+    await expect.poll(bob.texts).toEqual(['weak'])
+    await bob.dm.send('reply', { to: ada.user })
+    await ada.dm.send('strong', { to: bob.user, keepForNextLogin: true })
+    await expect.poll(() => [ada.texts(), bob.texts()]).toEqual([['reply'], ['weak', 'strong']])
+    const envelopes = put.mock.calls.flatMap(([, puts]) => puts.map(({ envelope }) => envelope))
+    const opened = await Promise.all(
+      envelopes.map((each) => openWithSealingKey(hostOf(bob.waypost, 'mail'), each)),
+    )
+    expect(opened.map(({ kind }) => kind)).toEqual(envelopes.map((_, i) => (i === 0 ? 'opened' : 'drop')))
+    // Neither side may continue the session that began with the long-term key.
+    const [weak] = opened.flatMap((each) => (each.kind === 'opened' ? each.sessionRecord.sessions : []))
+    for (const { waypost } of [ada, bob])
+      for (const [, bytes] of await hostOf(waypost, 'mail').storage.list('peer/'))
+        expect(Buffer.from(bytes).includes(Buffer.from(weak!.id))).toBe(false)
+  })
 })
 
 describe('when the directory fails', () => {

@@ -41,7 +41,10 @@ it('refuses to delete unsent mail of any tab, unless it is told to', async () =>
   const sender = await openUser(edge.url, ada, 1, withOutage)
   expect(await codeOf(sender.channel('dm').send('Hi', { to: bob.id, timeoutMs: 300 }))).toBe('timeout')
   const tab = await openUser(edge.url, ada, 1, withOutage)
-  expect(await codeOf(tab.signOut({ timeoutMs: 200 }))).toBe('unsent-work')
+  await expect(tab.signOut({ timeoutMs: 200 })).rejects.toMatchObject({
+    code: 'unsent-work',
+    message: `this device has not yet sent 1 message to ${bob.id}`,
+  })
   expect(sender.status().unsent).toBe(1)
   await tab.signOut({ discardUnsent: true })
   expect(filesOf(ada)).toEqual([])

@@ -151,7 +151,13 @@ it("refuses the owner's requests without the key of the mailbox's device", async
   const device = `device=${await deviceOf(waypost)}`
   for (const query of ['', device, `${device}&deviceKey=${'A'.repeat(43)}`])
     expect(await read(query)).toBe(403)
-  expect(await read(await usersOf(waypost).deviceQuery())).toBe(200)
+  const own = await usersOf(waypost).deviceQuery()
+  expect(await read(own)).toBe(200)
+  // After a sign-out, the mailbox keeps mail for the next device. Not even a valid token lets the former device read it.
+  await waypost.signOut()
+  const fresh = Buffer.from(await createToken(TOKEN_SECRET, { userId: carolId })).toString('base64url')
+  headers.Authorization = headers.Authorization.replace(token, fresh)
+  expect([await read(own), await read(own.replace(`${device}&`, ''))]).toEqual([404, 403])
 })
 
 it('reports mail that a restored device cannot decrypt as failed, and delivers the next message', async () => {

@@ -98,7 +98,11 @@ export async function deviceMailbox(c: EdgeContext): Promise<MailboxStub | undef
 export function withDeviceCheck(route: Route): Route {
   const handler: Route['handler'] = async (c) => {
     if (c.get('userId') === undefined) return route.handler(c)
-    const device = c.req.query('device') ?? (await mailboxOf(c).stub.devices())[0]?.id
+    const named = c.req.query('device')
+    const [first] = named === undefined ? await mailboxOf(c).stub.devices() : []
+    // The first mailbox may hold mail for the user's next device, which its former device could decrypt.
+    if (first?.isRemoved) return refuse(c, 403, 'not-allowed', "this mailbox's device has been removed")
+    const device = named ?? first?.id
     const key = fromBase64url(c.req.query('deviceKey') ?? '') ?? new Uint8Array()
     const isOwn = device === undefined || device === peerIdText(await hash.sha256(key))
     return isOwn ? route.handler(c) : refuse(c, 403, 'not-allowed', "this needs the device's `deviceKey`")

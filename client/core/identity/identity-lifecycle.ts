@@ -80,15 +80,23 @@ export async function awaitSent(
   const hooks = (await client.loadFeatures())?.extensions
   const storageOf = (feature: string) => storageBelow(storage, `${feature}/${client.parts.network}/`)
   // We look at the documents' storage ourselves, because this page may not have loaded their code. A '~' marks mere bookkeeping.
-  const hasEdits = async () =>
-    (await storageOf('documents').list('pending/')).some(([key]) => !key.includes('~'))
+  const describeEdits = async () => {
+    const keys = (await storageOf('documents').list('pending/')).filter(([key]) => !key.includes('~'))
+    const { size } = new Set(keys.map(([key]) => key.split('/')[1]))
+    return size > 0 && `edits to ${size} document${size > 1 ? 's' : ''}`
+  }
   const endMs = nowMs() + timeoutMs
-  await attemptAtEdge(hooks?.flush?.(), Math.min(EDGE_WAIT_MS, timeoutMs))
+  await Promise.all([
+    attemptAtEdge(hooks?.flush?.(), Math.min(EDGE_WAIT_MS, timeoutMs)),
+    attemptAtEdge(hooks?.flushReceipts?.(), timeoutMs),
+  ])
+  let unsent: string
   do {
     await sleep(UNSENT_POLL_MS) // The first pause lets the features store what the application did just before signing out.
-    if (!(await hasEdits()) && !(await hooks?.hasUnsent?.(storageOf))) return
+    unsent = [await describeEdits(), await hooks?.describeUnsent?.(storageOf)].filter(Boolean).join(' and ')
+    if (unsent === '') return
   } while (nowMs() < endMs && !client.isClosed)
-  throw new WaypostError('unsent-work', 'some edits or messages exist only on this device', {
+  throw new WaypostError('unsent-work', `this device has not yet sent ${unsent}`, {
     hint: 'Ask the user whether to wait for a connection, or to lose them with `signOut({ discardUnsent: true })`.',
   })
 }

@@ -79,8 +79,10 @@ export interface IdentityLifecycle {
 export interface SignOutHooks {
   /** Sends stored work now, instead of at its usual time. */
   flush?(): Promise<unknown>
-  /** Resolves to true if the storage holds messages that have not left this device. It is also called after the client has closed. */
-  hasUnsent?(storageOf: (feature: string) => Storage): Promise<boolean>
+  /** Sends the receipts that this device owes. Signing out waits for them, but goes on if they cannot be sent in time. */
+  flushReceipts?(): Promise<unknown>
+  /** Describes the stored messages that have not left this device, if there are any. It is also called after the client has closed. */
+  describeUnsent?(storageOf: (feature: string) => Storage): Promise<string | undefined>
   /** Tells the edge that this device no longer has the identity. */
   leave?(): Promise<unknown>
 }
