@@ -104,6 +104,16 @@ describe('allowances', () => {
     expect(calls.count).toBe(1)
   })
 
+  it('cover a reserved batch with one ledger call, and still grant single writes if a reservation is refused', async () => {
+    const { calls, newBudget } = start()
+    const budget = newBudget()
+    await budget.reserve(1, { ...WRITE, rows: 50 * WRITE.rows, bytes: 50 * WRITE.bytes })
+    for (let paid = 0; paid < 50; paid++) await budget.pay(1, WRITE)
+    expect(calls.count).toBe(1)
+    await budget.reserve(1, { ...WRITE, rows: 1e6 })
+    await budget.pay(1, WRITE)
+  })
+
   it('still grant a small write after they have refused a large one', async () => {
     const budget = start().newBudget()
     await expect(budget.pay(1, { ...WRITE, rows: 1e6 })).rejects.toThrow('quota')

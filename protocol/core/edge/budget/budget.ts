@@ -81,8 +81,8 @@ export class Budget {
   }
 
   /** Draws an allowance for several payments at once. If that fails, each payment makes its own draw, and reports its own error. */
-  async reserve(payer: Payer, total: Cost): Promise<void> {
-    if (await this.tryToPay(payer, total)) this.refund(payer, total)
+  reserve(payer: Payer, total: Cost): Promise<void> {
+    return this.tryToPay(payer, total).then((isPaid) => (isPaid ? this.refund(payer, total) : undefined))
   }
 
   /** Refunds a payment to this isolate's allowance. Call it if a write was paid for but did not happen. */
