@@ -491,7 +491,7 @@ export interface MailOptions extends SendOptions {
    * forward secrecy. A dishonest edge can force that for any message with this option, but still cannot read it. Default: false.
    *
    * @example
-   * await mentions.send({ card: 7 }, { to: { userId: 'bob' }, keepForNextLogin: true })
+   * await dm.send('Hi', { to: { userId: 'bob' }, keepForNextLogin: true })
    */
   readonly keepForNextLogin?: boolean
 }
