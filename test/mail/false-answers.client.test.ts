@@ -64,6 +64,7 @@ describe('a sender that gets forged prekeys', () => {
   async function outcomeOf(bundle: (owner: MailOwner) => Promise<Uint8Array>): Promise<unknown> {
     const [alice, owner] = [await opens(), await newOwner()]
     const answer = edge.drawn(await bundle(owner))
+    edge.box(owner.text).devices = [(await newOwner()).text]
     edge.lies.draw = () => answer
     const outcome = await codeOf(alice.mail.send('hello', { to: owner.text }))
     return [outcome, edge.puts]
