@@ -3,6 +3,7 @@
 // This file adds the hooks of the optional features to those of the core. Each one imports its feature when it is first used, so a page
 // downloads only the features that it needs.
 
+import { useCallback, useEffect } from 'react'
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted, sleep } from '../protocol/core/base/promises.ts'
 import type { Agreement, AgreementOptions, openAgreement } from './agreement/index.ts'
@@ -111,7 +112,7 @@ const DOCUMENTS: Kind<Waypost, string, DocumentOptions, SharedDocument, Document
 
 /**
  * Opens a document while the component is mounted. The component re-renders when the document's status or members change, but not on every
- * edit. Use `useContent` or an editor to show the content.
+ * edit. Use `useContent` or an editor to show the content. After edits have been discarded, the hook opens a new copy.
  *
  * @example
  * const [notes, { saved, members, error }] = useDocument(waypost, 'notes')
@@ -121,7 +122,50 @@ export function useDocument(
   nameOrUrl: string | null | undefined,
   options?: DocumentOptions,
 ): [SharedDocument | undefined, HandleStatus & Partial<DocumentDetails>] {
-  return useHandle(DOCUMENTS, waypost, nameOrUrl, options)
+  const [document, status] = useHandle(DOCUMENTS, waypost, nameOrUrl, options)
+  const isDiscarded = document !== undefined && status.error?.code === 'discarded'
+  useEffect(() => void (isDiscarded && status.retry()), [isDiscarded, status.retry])
+  return [document, status]
+}
+
+const NOBODY = [] as const
+
+/** Another tab or device that has a document open, as returned by `useAwareness`. */
+export interface AwarenessPeer<State> {
+  /** Its Yjs client id, which is suitable as a React key. */
+  readonly clientId: number
+  /** The fields that it has set. They come from a member, but are not otherwise verified. */
+  readonly state: Partial<State>
+}
+
+/**
+ * Returns the awareness states of the others who have a document open, and a function that merges fields into your own. Use it for cursors
+ * and selections that only the document's members may see. The state must be JSON, and is not stored.
+ *
+ * @example
+ * const [others, update] = useAwareness<{ x: number; y: number }>(notes)
+ * const onPointerMove = (event: PointerEvent) => update({ x: event.clientX, y: event.clientY })
+ */
+export function useAwareness<State extends object = Record<string, unknown>>(
+  document: SharedDocument | undefined,
+): [readonly AwarenessPeer<State>[], (fields: Partial<State>) => void] {
+  const awareness = document?.awareness
+  const others = useSelected(
+    awareness,
+    (source, changed) => {
+      source.on('change', changed)
+      return [() => source.off('change', changed)]
+    },
+    (source) =>
+      [...source.getStates()]
+        .filter(([clientId]) => clientId !== source.clientID)
+        .map(([clientId, state]) => ({ clientId, state: state as Partial<State> })),
+  )
+  const update = useCallback(
+    (fields: Partial<State>) => awareness?.setLocalState({ ...awareness.getLocalState(), ...fields }),
+    [awareness],
+  )
+  return [others ?? NOBODY, update]
 }
 
 /**

@@ -47,13 +47,30 @@ export interface SharedDocument extends Handle {
   readonly awareness: Awareness
   /** A URL that opens this document for existing members. It does not grant access to anyone else. */
   readonly url: string
-  /** This client's role, or undefined once it has left or been removed. */
+  /** This client's role, or undefined once it has left or been removed, or the document has been deleted. */
   readonly role: Role | undefined
   /** True while this client is connected and has received everything that the edge has stored. */
   readonly synced: boolean
   /** The most durable place that all edits in `doc` have reached. `device` requires a persistent identity. */
   readonly saved: 'memory' | 'device' | 'edge'
   readonly members: DocumentMembers
+  /**
+   * Deletes the document for all members, at the edge and on their devices, and closes its handles with the error `deleted`. Only admins
+   * can do this, so a password-protected document cannot be deleted.
+   *
+   * @throws {WaypostError} `not-allowed` unless this client is an admin whose token allows writing, or `timeout` without the edge.
+   * @example
+   * if (confirm('Delete these notes for everyone?')) await notes.delete()
+   */
+  delete(options?: CallOptions): Promise<void>
+  /**
+   * Drops the edits on this device that the edge has not stored. A `Y.Doc` cannot forget an edit, so the document's handles close with the
+   * error `discarded`, in all tabs, and you open it again. It also works after the member has been removed, until you call `close()`.
+   *
+   * @example
+   * if (notes.error?.code === 'read-only') await notes.discardUnsent()
+   */
+  discardUnsent(): Promise<void>
   /**
    * Adds a listener, and returns a function that removes it.
    *
@@ -77,7 +94,7 @@ export type Role = 'read' | 'write' | 'admin'
 /** A member of a shared document. */
 export interface Member {
   readonly id: string
-  /** The member's user, according to the edge's user directory. It is undefined without logins, and until the lookup has finished. */
+  /** The member's user, according to the edge's user directory. It is undefined without logins, and until this device's first lookup has finished. */
   readonly userId: string | undefined
   readonly role: Role
 }
@@ -112,7 +129,7 @@ export interface DocumentMembers {
    */
   invite(role: Role, options?: CallOptions): Promise<string>
   /**
-   * Removes a member or cancels an unused invite URL. Only admins can remove others, but any member can leave by
+   * Removes a member or cancels an unused invite URL. Only admins can remove others, but any member except the last admin can leave by
    * passing its own id.
    *
    * @throws {WaypostError} `not-found` if there is no such member or invitation.
@@ -133,7 +150,7 @@ export interface ListedDocument {
   readonly id: string
   /** The URL to pass to `openDocument`. */
   readonly url: string
-  /** Undefined if the identity joined by an invitation. Documents of different users can have the same name. */
+  /** The name that its creator gave it, if known. Documents of different users can have the same name, so open them by `url`. */
   readonly name: string | undefined
   /** The id of the user who added this identity with `members.add`. */
   readonly sharedBy: string | undefined

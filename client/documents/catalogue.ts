@@ -71,6 +71,12 @@ export async function listCatalogue(documents: OpenDocuments, edgeWaitMs: number
   return listOf(await readCatalogue(documents, edgeWaitMs))
 }
 
+/** Resolves to the name under which a document is listed, or to an empty string. */
+export async function listedName(documents: OpenDocuments, id: string, edgeWaitMs: number): Promise<string> {
+  const item = (await readCatalogue(documents, edgeWaitMs)).items.get(id)
+  return item?.name ?? item?.invitedTo ?? ''
+}
+
 /** Deletes the shares of a document. That would not unlist one that has an item in the catalogue, so this device's copy is checked first. */
 export async function dismissShare(documents: OpenDocuments, id: string): Promise<void> {
   const item = (await readCatalogue(documents, 0)).items.get(id)
@@ -123,7 +129,7 @@ function listOf({ items, unopened }: Contents): ListedDocument[] {
   return [...shared, ...opened].map(([id, item]: readonly [string, Partial<CatalogueItem>]) => ({
     id,
     url: formatUrl({ id: idOf(id) }),
-    name: item.name,
+    name: item.name ?? item.invitedTo,
     sharedBy: item.sharedBy,
     bytes: item.bytes ?? 0,
     openedAt: item.openedAtMs === undefined || item.isUnopened ? undefined : new Date(item.openedAtMs),
@@ -203,6 +209,15 @@ class Catalogue {
       await storage.commit(new Map(notes.map(([key]) => [key, undefined])))
   }
 
+  /** Erases the documents whose deletion another device has seen, and resolves to the ids of all deleted documents. */
+  async #eraseDeleted(): Promise<Set<string>> {
+    const items = [...this.replica.doc.getMap<CatalogueItem>('documents')]
+    const ids = items.flatMap(([id, { isRemoved, isDeleted }]) => (isRemoved && isDeleted ? id : []))
+    const erased = new Map(ids.length > 0 ? await this.#documents.host.storage.list(FOLDERS.deleted) : [])
+    for (const id of ids) if (!erased.has(FOLDERS.deleted + id)) await this.#documents.erase(id)
+    return new Set(ids)
+  }
+
   async read(document?: SyncedDocument): Promise<Contents> {
     const { host } = this.#documents
     const { doc } = this.replica
@@ -212,12 +227,13 @@ class Catalogue {
     const origins = doc.getMap<Omit<ReceivedShare, 'document' | 'atMs'>>('origins')
     const items = new Map([...doc.getMap<CatalogueItem>('documents')].filter(([, item]) => !item.isRemoved))
     const ownNames = new Map([...items].filter(([, item]) => isOwn(item)).map(([id, { name }]) => [id, name]))
+    const deleted = await this.#eraseDeleted()
     const unopened = new Map<string, ReceivedShare>()
     for (const share of shares) {
       const { document: id, atMs, ...origin } = share
       const item = items.get(id)
-      if (item === undefined) unopened.set(id, unopened.get(id) ?? share)
-      else if (item.name === undefined && !origins.has(id)) origins.set(id, origin)
+      if (item === undefined && !deleted.has(id)) unopened.set(id, unopened.get(id) ?? share)
+      else if (item && item.name === undefined && !origins.has(id)) origins.set(id, origin)
       // We delete a share only when the edge has the catalogue entry that replaces it. If that fails, the next sync tries again.
       else if (document?.synced && document.saved === 'edge' && !this.#deleted.has(id + atMs)) {
         this.#deleted.add(id + atMs)
@@ -269,6 +285,7 @@ async function syncDocument(documents: OpenDocuments, name: string, item?: Catal
   const access = await (item?.seed ? sharedAccess(host, item.seed) : urlAccess(host, { id: idOf(name) }))
   const replica = await documents.load(access, { doc: new Y.Doc(), schema: item?.schema ?? 0 })
   await runSync(documents, access, replica, SYNC_TIMEOUT_MS, async () => {})
+  if (replica.log.problem === 'deleted') return void (await documents.erased)
   const cursor = parseDocumentFrame(replica.log.readFrame)?.payload
   await host.storage.commit(new Map([[FOLDERS.cursor + name, cursor]]))
 }

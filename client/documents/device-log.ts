@@ -64,6 +64,10 @@ export const FOLDERS = {
   opened: 'opened/',
   /** The position at which the last background sync ended. */
   cursor: 'cursor/',
+  /** The members' user ids, which are shown until the directory has been asked again. */
+  userIds: 'userIds/',
+  /** Marks a deleted document, whose name therefore leads to a new one. */
+  deleted: 'deleted/',
 } as const
 
 /** This prefix, followed by a peer id, marks an identity whose catalogue shows that it has replaced another. */
@@ -82,6 +86,7 @@ export class DeviceLog {
   #coverage: Coverage | undefined
   #commits = Promise.resolve()
   #added = 0
+  #isFrozen = false
 
   constructor(options: DeviceLogOptions) {
     this.#options = options
@@ -201,6 +206,14 @@ export class DeviceLog {
     this.#coverage = undefined
   }
 
+  /** Forgets the pending updates and stores no further changes. Once this resolves, the caller can safely delete stored rows. */
+  freeze(): Promise<void> {
+    this.#isFrozen = true
+    this.pending.clear()
+    for (const key of this.#changes.keys()) if (key.startsWith(FOLDERS.pending)) this.#changes.delete(key)
+    return this.commit().then(() => this.#changes.clear())
+  }
+
   /**
    * Writes the buffered changes to storage. Never rejects: failed changes are retried with the next commit.
    */
@@ -225,6 +238,7 @@ export class DeviceLog {
   }
 
   #change(key: string, value: Uint8Array | undefined): void {
+    if (this.#isFrozen) return
     this.#changes.set(key, value)
     this.#commitSoon()
   }

@@ -3,24 +3,30 @@
 
 import { concat, utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { deriveDocumentKey, memberKeys, passwordSeed } from '../../protocol/documents/crypto/keys.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
 import { type FeatureHost, type Identity, loadFailed, subtleFor } from '../core/index.ts'
+import { FOLDERS } from './device-log.ts'
 import type { DocumentAccess } from './membership.ts'
 
 const MARK = '#waypost='
+/** Longer names are shortened, to keep invite URLs easy to send. */
+const NAME_LENGTH_MAX = 128
 
 export interface DocumentUrl {
   readonly id: Uint8Array
   /** The secret of an invitation. */
   readonly seed?: Uint8Array
+  /** The document's name, which an invitation carries for the guest's list. */
+  readonly name?: string
 }
 
 /** In a browser, the URL points to the current page. */
-export function formatUrl({ id, seed }: DocumentUrl): string {
+export function formatUrl({ id, seed, name = '' }: DocumentUrl): string {
   const page = globalThis.location?.href.split('#')[0] ?? ''
-  return page + MARK + toBase64url(seed ? concat([id, seed]) : id)
+  return page + MARK + toBase64url(seed ? concat([id, seed, utf8(name.slice(0, NAME_LENGTH_MAX))]) : id)
 }
 
 /** Returns undefined if the text is a document name rather than a URL. */
@@ -31,9 +37,12 @@ export function parseUrl(text: string): DocumentUrl | undefined {
   if (token === undefined && !/^(#|https?:\/\/)/.test(text)) return undefined
   const bytes = fromBase64url(token?.trim() ?? '')
   if (bytes?.length === SIZES.hash) return { id: bytes }
-  if (bytes?.length === 2 * SIZES.hash)
-    return { id: bytes.slice(0, SIZES.hash), seed: bytes.slice(SIZES.hash) }
-  throw new RangeError(`the document URL is incomplete: it must end in ${MARK} followed by its secret`)
+  if (bytes === undefined || bytes.length < 2 * SIZES.hash)
+    throw new WaypostError('invalid-url', 'the document URL is incomplete', {
+      hint: `Ask for the whole URL, which ends in ${MARK} followed by a long code.`,
+    })
+  const name = new TextDecoder().decode(bytes.subarray(2 * SIZES.hash)).slice(0, NAME_LENGTH_MAX)
+  return { id: bytes.slice(0, SIZES.hash), seed: bytes.slice(SIZES.hash, 2 * SIZES.hash), name }
 }
 
 /**
@@ -43,6 +52,14 @@ export async function privateAccess(host: FeatureHost, label: string): Promise<D
   const salt = label === 'catalogue' ? CATALOGUE_SALT : await host.secret(label)
   const id = await documentId(host.suite.hash, host.self.bytes, salt)
   return { ...(await urlAccess(host, { id })), creation: { salt, role: 'admin' } }
+}
+
+/** A deleted document's id is never used again. Its name leads to a successor, which every device derives in the same way. */
+export async function namedAccess(host: FeatureHost, name: string): Promise<DocumentAccess> {
+  let access = await privateAccess(host, `name ${name}`)
+  while (await host.storage.get(FOLDERS.deleted + toBase64url(access.id)))
+    access = await privateAccess(host, `after ${toBase64url(access.id)}`)
+  return access
 }
 
 export async function urlAccess(host: FeatureHost, { id, seed }: DocumentUrl): Promise<DocumentAccess> {

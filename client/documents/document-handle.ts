@@ -7,7 +7,7 @@
 import type { Transaction } from 'yjs'
 import type { Handle, OpenHandle, Resource } from '../core/index.ts'
 import type { DocumentEvents, SharedDocument } from './api.ts'
-import { reportUncaught } from './open-documents.ts'
+import { type OpenDocuments, reportUncaught } from './open-documents.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
 export type DocumentApi = Omit<SharedDocument, keyof Handle>
@@ -24,6 +24,9 @@ export function reportTo(
   const { doc } = document
   users.set(doc, document)
   const report = () => {
+    // Such a copy can save no more edits, so there is no reason to wait for `close()`.
+    if (document.problem === 'deleted' || document.problem === 'discarded')
+      return void resource.end(document.error)
     const waiting = resource.state === 'connecting' ? 'connecting' : 'reconnecting'
     resource.setState(document.hasEnded ? 'closed' : document.synced ? 'connected' : waiting, document.error)
   }
@@ -39,7 +42,11 @@ export function reportTo(
   if (resource.closed.aborted) void resource.onEnd()
 }
 
-export function apiOf(document: SyncedDocument, handle: OpenHandle<DocumentEvents>): DocumentApi {
+export function apiOf(
+  documents: OpenDocuments,
+  document: SyncedDocument,
+  handle: OpenHandle<DocumentEvents>,
+): DocumentApi {
   const api: DocumentApi = {
     id: document.id,
     doc: document.doc,
@@ -55,6 +62,13 @@ export function apiOf(document: SyncedDocument, handle: OpenHandle<DocumentEvent
       return document.saved
     },
     members: handle.guard({ ...document.members }, { add: 2, invite: 1, remove: 1 }),
+    // These two calls close the handle themselves, so `guard` would abort them.
+    async delete(options) {
+      handle.signal.throwIfAborted()
+      await document.delete(options)
+      await documents.erased
+    },
+    discardUnsent: () => documents.discardUnsent(document),
   }
   handle.own(document.on('status', () => handle.listeners.emit('status', api as SharedDocument)))
   handle.own(document.on('members', (members) => handle.listeners.emit('members', members)))

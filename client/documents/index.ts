@@ -20,7 +20,7 @@ import {
 import type { DocumentMover } from '../users/index.ts'
 import type { DocumentEvents, DocumentOptions, ListedDocument, ListListener, SharedDocument } from './api.ts'
 import { FOLDERS, SUCCESSOR } from './device-log.ts'
-import { parseUrl, privateAccess, seedOfPassword, sharedAccess, urlAccess } from './document-access.ts'
+import { namedAccess, parseUrl, seedOfPassword, sharedAccess, urlAccess } from './document-access.ts'
 import { apiOf, type DocumentApi, reportTo } from './document-handle.ts'
 import { OpenDocuments } from './open-documents.ts'
 import { limitsOf, type SyncedDocument } from './synced-document.ts'
@@ -52,8 +52,8 @@ const LIST_WAIT_MS = 3_000
  * The document reconnects automatically. If the edge or your `token()` refuses the user, the handle closes and `error` says why.
  * Handles on the same document share one Y.Doc.
  *
- * @throws {WaypostError} `timeout` after `timeoutMs`, or `not-allowed` if the URL does not grant access to
- * this identity.
+ * @throws {WaypostError} `timeout` after `timeoutMs`, `not-allowed` if the URL does not grant access to
+ * this identity, `invalid-url` if it is incomplete, or `deleted`.
  * @example
  * const notes = await openDocument(waypost, 'notes')
  * notes.doc.getText('body').insert(0, 'Works offline.')
@@ -76,7 +76,7 @@ export async function openDocument(
     create: async (resource) => {
       const documents = OpenDocuments.of(host)
       await documents.releaseDoc(settings.doc)
-      const { access, replica, note } = await load(host, nameOrUrl, settings, await found)
+      const { access, replica, note, userIds } = await load(host, nameOrUrl, settings, await found)
       resource.timeoutError = (timeoutMs) =>
         limitsOf('openDocument', timeoutMs ? { timeoutMs } : {}, host, replica).late()
       // If every caller has given up, this closes the replica again.
@@ -89,7 +89,12 @@ export async function openDocument(
       reportTo(resource, document, options.doc === undefined)
       const name = settings.url ? undefined : nameOrUrl
       const loadSharing = () => import('./sharing.ts').catch(loadFailed)
-      document.useSharing(lazy(async () => (await loadSharing()).sharingOf(documents, document.id, name)))
+      document.useSharing(
+        lazy(async () => (await loadSharing()).sharingOf(documents, document.id, name)),
+        userIds,
+      )
+      document.findName = async () =>
+        name ?? (await import('./catalogue.ts').catch(loadFailed)).listedName(documents, document.id, 0)
       void documents.syncWithPeers(document)
       note()
       if (host.isPersistent) {
@@ -109,7 +114,7 @@ export async function openDocument(
         document.doc.store.clients.size === 0
       )
         Y.applyUpdate(document.doc, await initialUpdate(host.suite.hash, settings.initial))
-      return apiOf(document, handle)
+      return apiOf(OpenDocuments.of(host), document, handle)
     },
   })
 }
@@ -117,13 +122,14 @@ export async function openDocument(
 type Settings = ReturnType<typeof checkArguments>
 
 async function findAccess(host: FeatureHost, nameOrUrl: string, { url, password }: Settings) {
+  await OpenDocuments.of(host).erased
   let seed = password === undefined ? undefined : await seedOfPassword(host, nameOrUrl, password)
   if (url !== undefined && url.seed === undefined)
     seed = await host.storage.get(FOLDERS.seed + toBase64url(url.id))
   if (seed) return { access: await sharedAccess(host, seed), seed }
   if (url) return { access: await urlAccess(host, url), seed }
   const [access, isSuccessor] = await Promise.all([
-    privateAccess(host, `name ${nameOrUrl}`),
+    namedAccess(host, nameOrUrl),
     host.client.hasPredecessor() || host.storage.get(SUCCESSOR + host.self.id),
   ])
   if (!isSuccessor) return { access, seed }
@@ -141,14 +147,22 @@ async function load(
   const { url, doc, initial, schema, listed } = settings
   const documents = OpenDocuments.of(host)
   const first = initial && !url ? { initial: () => initialUpdate(host.suite.hash, initial) } : {}
-  const replica = await documents.load(access, { doc, schema, ...first })
-  const item = { schema, openedAtMs: Date.now(), ...(seed && { seed }), ...(!url && { name: nameOrUrl }) }
+  const [replica, userIds] = await Promise.all([
+    documents.load(access, { doc, schema, ...first }),
+    host.storage.get(FOLDERS.userIds + toBase64url(access.id)),
+  ])
+  const item = {
+    schema,
+    openedAtMs: Date.now(),
+    ...(seed && { seed }),
+    ...(url ? { invitedTo: url.name ?? '' } : { name: nameOrUrl }),
+  }
   const note = () => {
     const bytes = replica.device.rows.reduce((sum, { update }) => sum + update.length, 0)
-    if (replica.membership.slot && !['removed', 'refused'].includes(replica.log.problem ?? ''))
+    if (replica.membership.slot && !['removed', 'deleted', 'refused'].includes(replica.log.problem ?? ''))
       documents.note(access, { ...item, bytes, isUnlisted: !listed, isRemoved: false, isUnopened: false })
   }
-  return { access, replica, note }
+  return { access, replica, note, userIds }
 }
 
 /**

@@ -26,7 +26,7 @@ import type { Adoption } from './adoption.ts'
 import type { DeviceLog } from './device-log.ts'
 import { LogConnection, LogContent, SyncFailure } from './log-content.ts'
 import type { Membership } from './membership.ts'
-import type { DocumentProblem } from './problems.ts'
+import { type DocumentProblem, problemError } from './problems.ts'
 
 /** The delay before the first edit after a pause is appended. */
 const APPEND_DELAY_MS = 300
@@ -101,6 +101,7 @@ const PROBLEMS: Partial<Record<RequestResult, DocumentProblem>> = {
 export class LogSync {
   /** True once the current connection has read the whole log. */
   isSynced = false
+  isClosed = false
   /** Why the edge or `token()` refused the socket, while the problem is `refused`. */
   refusal: Refusal | undefined
   /** The edge's answer to this admin's last attempt to rotate the keys. It is `not-allowed` if the token is read-only. */
@@ -130,7 +131,6 @@ export class LogSync {
    * no entries from peers, who could otherwise repeat the conflict forever.
    */
   #hasConflict = false
-  #isClosed = false
 
   constructor(options: LogSyncOptions) {
     this.#options = options
@@ -232,9 +232,14 @@ export class LogSync {
   }
 
   close(): void {
-    this.#isClosed = true
+    this.isClosed = true
     this.#disconnect()
     for (const { reject } of this.rosterTasks) reject(new WaypostError('closed', 'this document is closed'))
+  }
+
+  /** Stops syncing for good, because the document has been deleted. */
+  endAsDeleted(): void {
+    this.#pause('deleted', { error: problemError('deleted'), isPermanent: true })
   }
 
   get #dueAtMs(): number {
@@ -277,6 +282,7 @@ export class LogSync {
     if (page.version > roster.version) return connection.send(this.readFrame)
     if (!equalBytes(roster.hashAt(page.version), page.rosterHash)) throw this.#rosterFailure('unverified')
     membership.confirm(page.version)
+    if (roster.isDeleted) return this.endAsDeleted()
     if (this.#isGuest) return this.#join(connection, page)
     const takeOver = await membership.takeOver()
     if (takeOver !== undefined) return this.#takeOver(connection, page, takeOver)
@@ -445,7 +451,7 @@ export class LogSync {
   }
 
   #setAlarm(atMs: number, run: () => void): void {
-    if (this.#isClosed) return
+    if (this.isClosed) return
     this.#alarm?.cancel()
     this.#alarm = this.#options.time.setAlarm(atMs, () => {
       this.#alarm = undefined
@@ -469,8 +475,8 @@ function replacedRefusal(): Refusal {
 
 function refusalOf(result: RequestResult): WaypostError {
   if (result === 'quota')
-    return new WaypostError(result, 'the edge cannot store the membership change, because a quota is used up')
+    return new WaypostError(result, 'the edge cannot store the change, because a quota is used up')
   return result === 'over-quota'
     ? new WaypostError('too-large', 'the document is full', { hint: 'Raise DOCUMENT_BYTES_MAX at the edge.' })
-    : new WaypostError('not-allowed', 'the edge refused the membership change')
+    : new WaypostError('not-allowed', 'the edge refused the change')
 }

@@ -94,6 +94,10 @@ export class Membership {
     return (this.slot?.role ?? 'read') !== 'read'
   }
 
+  get isReader(): boolean {
+    return this.slot?.role === 'read'
+  }
+
   get hasPassword(): boolean {
     return this.roster.slots[0]?.role === 'write'
   }
@@ -294,11 +298,16 @@ export class Membership {
     const { slot, roster } = this
     if (slot === undefined) return undefined
     const others = roster.active.filter((other) => other !== slot)
-    if (others.length > 0 && !others.some(({ role, invitation }) => role === 'admin' && !invitation))
+    if (!others.some(({ role, invitation }) => role === 'admin' && !invitation))
       throw new WaypostError('not-allowed', 'the last admin cannot leave', {
-        hint: 'Invite another admin first.',
+        hint: 'Invite another admin first, or delete the document with `delete()`.',
       })
     return this.sign('leave', NO_BYTES)
+  }
+
+  async delete(): Promise<LogEntry> {
+    this.#adminKeys('delete the document')
+    return this.sign('delete', NO_BYTES)
   }
 
   /**
@@ -339,9 +348,9 @@ export class Membership {
     throw new WaypostError('too-large', problem, { hint: 'Remove a member or cancel an invitation first.' })
   }
 
-  #adminKeys(): EpochKeys {
+  #adminKeys(action = 'change the members'): EpochKeys {
     if (this.slot?.role === 'admin' && this.keys !== undefined) return this.keys
-    throw new WaypostError('not-allowed', 'only an admin can change the members', {
+    throw new WaypostError('not-allowed', `only an admin can ${action}`, {
       hint: 'Ask an admin to make this change.',
     })
   }

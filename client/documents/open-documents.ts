@@ -73,6 +73,8 @@ interface OpenDocument {
 
 export interface CatalogueNote {
   readonly name?: string
+  /** The name in the invite URL. Unlike `name`, it never opens the document. */
+  readonly invitedTo?: string
   /** Set for a password-protected document. */
   readonly seed?: Uint8Array
   readonly schema: number
@@ -80,6 +82,8 @@ export interface CatalogueNote {
   readonly openedAtMs: number
   /** True once a device has learned that the identity is no longer a member. */
   readonly isRemoved?: boolean
+  /** Set together with `isRemoved`. It makes the identity's other devices erase their copies. */
+  readonly isDeleted?: boolean
   readonly sharedBy?: string
   /** True for a share that was moved to a new identity, until the user opens it. */
   readonly isUnopened?: boolean
@@ -92,6 +96,8 @@ export class OpenDocuments {
   syncTimer: ReturnType<typeof setTimeout> | undefined
   /** Called when a note has been stored. */
   readonly noteListeners = new Set<() => void>()
+  /** Resolves when the erasures that have begun so far are over. */
+  erased: Promise<unknown> = Promise.resolve()
   readonly #open = new Map<SyncedDocument, OpenDocument>()
   readonly #connected = new Set<Endpoint>()
 
@@ -106,7 +112,9 @@ export class OpenDocuments {
     host.onMessage((from, bytes) => {
       for (const { links } of this.#open.values()) links?.receive(from, bytes)
     })
-    host.onClose(() => Promise.all([...this.#open.keys()].map((each) => each.close())))
+    host.onClose(() =>
+      Promise.all([...this.#open.keys()].map((each) => each.close())).then(() => this.erased),
+    )
     host.signal.addEventListener('abort', () => clearTimeout(this.syncTimer))
     // Flush when the page is hidden, because it may never run again.
     const flush = () => document.hidden && this.sendNow()
@@ -139,16 +147,59 @@ export class OpenDocuments {
    * Stores a note that the document was opened, which is merged into the catalogue later. This needs neither
    * the network nor a lock.
    */
-  note({ id }: Pick<DocumentAccess, 'id'>, note: Partial<CatalogueNote>): void {
+  note({ id }: Pick<DocumentAccess, 'id'>, { name, invitedTo, ...note }: Partial<CatalogueNote>): void {
     const idText = toBase64url(id)
     const rows = new Map<string, Uint8Array>()
-    rows.set(`${FOLDERS.opened}${idText}/${Math.floor(Date.now() / DAY_MS)}`, encodeCbor([note], 'note'))
+    const key = `${FOLDERS.opened}${idText}/${Math.floor(Date.now() / DAY_MS)}`
+    rows.set(key, encodeCbor([note], 'note'))
+    // A name has its own row, or opening the document again by its plain URL would overwrite it.
+    if (name) rows.set(`${key}/name`, encodeCbor([{ name }], 'note'))
+    if (invitedTo) rows.set(`${key}/invitedTo`, encodeCbor([{ invitedTo }], 'note'))
     if (note.seed) rows.set(FOLDERS.seed + idText, note.seed)
     // The document's own log reports `storage-failed`, and the note is written again when the document is next opened or closed.
     const notify = () => {
       for (const listener of this.noteListeners) listener()
     }
     this.host.storage.commit(rows).then(notify, this.host.reportFailure('listing a document'))
+  }
+
+  /** Drops a document's unsent edits, in all tabs. */
+  async discardUnsent(document: SyncedDocument): Promise<void> {
+    const opened = this.#open.get(document)
+    if (opened === undefined) throw new WaypostError('closed', 'the document is closed')
+    await opened.replica.discard(async () => {
+      await this.host.storage.commit(await this.#deletionsOf(opened.name, [FOLDERS.pending]))
+      const discards = this.#discardsOf(opened.name)
+      discards?.postMessage('')
+      discards?.close()
+    })
+  }
+
+  /** Opens the channel that makes every replica of a document on this device give up its unsent edits, including those of the background sync. */
+  #discardsOf(name: string): BroadcastChannel | undefined {
+    const { isPersistent, network, self } = this.host
+    return isPersistent ? new BroadcastChannel(`waypost discards ${network} ${self.id} ${name}`) : undefined
+  }
+
+  /** Erases this device's copy of a deleted document. After a failure, the next sync of the catalogue tries again. */
+  erase(name: string): Promise<unknown> {
+    const replicas = [...this.#open.values()].flatMap((each) => (each.name === name ? each.replica : []))
+    const frozen = replicas.map(({ device }) => device.freeze())
+    this.erased = Promise.all([this.erased, ...frozen])
+      .then(async () => {
+        const changes = await this.#deletionsOf(name, [FOLDERS.pending, FOLDERS.log, FOLDERS.roster])
+        for (const folder of [FOLDERS.confirmed, FOLDERS.cursor, FOLDERS.userIds])
+          changes.set(folder + name, undefined)
+        await this.host.storage.commit(changes.set(FOLDERS.deleted + name, Uint8Array.of(1)))
+      })
+      .catch(this.host.reportFailure('erasing a deleted document'))
+    for (const { log } of replicas) if (log.problem !== 'deleted') log.endAsDeleted()
+    return this.erased
+  }
+
+  async #deletionsOf(name: string, folders: string[]): Promise<Map<string, Uint8Array | undefined>> {
+    const rows = await Promise.all(folders.map((folder) => this.host.storage.list(`${folder}${name}/`)))
+    return new Map(rows.flat().map(([key]) => [key, undefined]))
   }
 
   /** Loads a replica from storage without connecting it. `intercept` lets the catalogue take the shares that arrive on its socket. */
@@ -185,16 +236,24 @@ export class OpenDocuments {
     closed?: () => void,
   ): Promise<SyncedDocument> {
     const opened: OpenDocument = { name: toBase64url(access.id), replica }
+    const discards = this.#discardsOf(opened.name)
+    discards?.addEventListener('message', () => void replica.discard())
     const document = new SyncedDocument(this.host, access.id, replica, () => {
       opened.links?.close()
+      discards?.close()
       this.#open.delete(document)
       closed?.()
     })
     this.#open.set(document, opened)
     let isRemoved = false
     replica.onChange = () => {
-      if (!isRemoved && replica.log.problem === 'removed') this.note(access, { isRemoved: true })
-      isRemoved = replica.log.problem === 'removed'
+      const { problem } = replica.log
+      const isDeleted = problem === 'deleted'
+      if (!isRemoved && (isDeleted || problem === 'removed')) {
+        isRemoved = true
+        this.note(access, { isRemoved, isDeleted })
+        if (isDeleted) void this.erase(opened.name)
+      }
       opened.links?.joinRoomIfShared()
       document.report()
     }
@@ -202,7 +261,7 @@ export class OpenDocuments {
       this.host.signal.throwIfAborted()
       limits?.signal?.throwIfAborted()
       replica.log.connect()
-      if (replica.membership.slot === undefined) await join(document, limits)
+      if (replica.membership.slot === undefined) await join(document, access, limits)
     } catch (error) {
       await document.close()
       throw error
@@ -229,24 +288,30 @@ export class OpenDocuments {
     let hasDeleted = false
     for (const name of names) {
       if (name === except || unsent.has(name) || this.isOpen(name)) continue
-      const rows = await storage.list(`${FOLDERS.log}${name}/`)
-      await storage.commit(new Map(rows.map(([key]) => [key, undefined])))
-      hasDeleted ||= rows.length > 0
+      const rows = await this.#deletionsOf(name, [FOLDERS.log])
+      await storage.commit(rows)
+      hasDeleted ||= rows.size > 0
     }
     return hasDeleted
   }
 }
 
-async function join(document: SyncedDocument, limits?: CallOptions): Promise<void> {
-  const isRefused = () => ['removed', 'refused', 'unverified'].includes(document.problem ?? '')
+async function join(
+  document: SyncedDocument,
+  { invitation }: DocumentAccess,
+  limits?: CallOptions,
+): Promise<void> {
+  const isRefused = () => ['removed', 'deleted', 'refused', 'unverified'].includes(document.problem ?? '')
   await document.until('openDocument', () => document.synced || isRefused(), limits)
-  if (document.error && ['refused', 'quota'].includes(document.problem ?? '')) throw document.error
+  if (document.error && ['deleted', 'refused', 'quota'].includes(document.problem ?? '')) throw document.error
   if (document.role === undefined)
     throw new WaypostError(
       'not-allowed',
-      'this URL does not grant access to this identity. The invitation may have been used or cancelled, or may have expired',
+      invitation
+        ? 'this invitation is not valid. It may have been used or cancelled, or may have expired'
+        : 'this user is not a member of the document',
       {
-        hint: 'Ask an admin for a new invitation. Open a password-protected document by its name and password.',
+        hint: 'Ask an admin to add or invite the user. Open a password-protected document by its name and password.',
       },
     )
 }

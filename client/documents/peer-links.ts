@@ -21,7 +21,7 @@ export class PeerLinks {
    * Identifies the document in messages and names its room. Both current and removed members can derive it.
    */
   readonly #tag: Uint8Array
-  readonly #tabs: BroadcastChannel | undefined
+  #tabs: BroadcastChannel | undefined
   /** The peers from the members' room that still count as members, by connection id. */
   readonly #members = new Map<string, Endpoint>()
   #leaveRoom: Promise<(() => void) | undefined> | undefined
@@ -43,7 +43,7 @@ export class PeerLinks {
       name: '',
       id: host.self.bytes,
       denied: () => 0,
-      send: (message: Uint8Array) => tabs.postMessage(message),
+      send: (message: Uint8Array) => this.#tabs?.postMessage(message),
     }
     tabs.onmessage = ({ data }) => replica.receiveFromPeer(peer, data)
     this.#tabs = tabs
@@ -114,6 +114,7 @@ export class PeerLinks {
 
   close(): void {
     this.#tabs?.close()
+    this.#tabs = undefined // A reply may still be waiting for its encryption, and a closed channel would throw.
     void this.#leaveRoom?.then((leave) => leave?.())
   }
 }

@@ -140,6 +140,7 @@ export class PeerSync {
   }
 
   #mayBring(peer: SyncPeer, entry: LogEntry): boolean {
+    if (entry.kind === 'delete') return false // A deletion cannot be undone, so it must never be provisional.
     if (needsSendRight(entry)) return !((peer.denied() ?? ~0) & DENIED.send)
     const invitation = this.#options.membership.roster.signerOf(entry)?.invitation
     if (invitation === undefined || this.#roleOf(peer) === 'admin') return true

@@ -10,8 +10,16 @@ const PROBLEMS = {
     'Reload the application.',
   ],
   removed: ['this user is no longer a member of the document', 'Ask an admin for a new invitation.'],
+  deleted: ['an admin has deleted the document', 'Its name now opens a new document.'],
+  discarded: [
+    'this copy of the document contains discarded edits',
+    'Open the document again, with a new Y.Doc if you pass your own.',
+  ],
   'storage-failed': ['the edits could not be saved on this device', 'Free some disk space.'],
-  'read-only': ['this user may not edit the document', 'Disable the editor while `role` is `read`.'],
+  'read-only': [
+    'this user may not edit the document',
+    'Disable the editor while `role` is `read`. `discardUnsent()` drops the edits.',
+  ],
   unverified: [
     'the edge sent a forged entry or a different history',
     'Report this to the operator of the edge.',

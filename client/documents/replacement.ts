@@ -92,7 +92,9 @@ async function move(
     if (hasMoved && !roster.needsNewKeys) resolve('moved')
     else if (hasMoved && !rotates) resolve('unrotated')
     else if (log.problem === 'quota') reject(new WaypostError('quota', 'a quota of the edge is used up'))
-    else if (['removed', 'refused', 'unverified', 'too-large', 'internal'].includes(log.problem ?? ''))
+    else if (
+      ['removed', 'deleted', 'refused', 'unverified', 'too-large', 'internal'].includes(log.problem ?? '')
+    )
       resolve('lost')
   }
   try {
@@ -106,7 +108,8 @@ async function move(
     if (isUnopened && !host.signal.aborted) return 'lost'
     throw error
   } finally {
-    if (log.problem === 'removed') documents.note({ id }, { isRemoved: true })
+    const isDeleted = log.problem === 'deleted'
+    if (isDeleted || log.problem === 'removed') documents.note({ id }, { isRemoved: true, isDeleted })
     await replica.close()
   }
 }

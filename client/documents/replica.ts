@@ -6,6 +6,9 @@
 //
 // A writer also records other clients' live edits as pending, because its own edits may depend on them and their author might fail to
 // append them (adoption.ts).
+//
+// A Y.Doc can neither refuse an edit nor forget one, and later edits depend on earlier ones. So once a reader has edited a Y.Doc, or its
+// unsent edits have been discarded, it has *diverged*: it still receives edits, but nothing in it is ever stored or sent again.
 
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
@@ -22,10 +25,14 @@ import { LogSync, type SyncPorts } from './log-sync.ts'
 import { type DocumentAccess, Membership } from './membership.ts'
 import { PeerSync, type SyncPeer } from './peer-sync.ts'
 import { DocumentPresence, throttle } from './presence.ts'
-import { applyUpdates, Coverage, mergeInHalves } from './updates.ts'
+import { problemError } from './problems.ts'
+import { applyUpdates, Coverage, isFormatCleanup, mergeInHalves } from './updates.ts'
 
 /** The average interval between sweep requests, across all clients of a document. */
 const DOCUMENT_SWEEP_MS = 15_000
+
+/** Divergence belongs to the Y.Doc, because an application can pass its own Y.Doc to `openDocument` a second time. */
+const diverged = new WeakSet<Y.Doc>()
 
 export interface ReplicaPorts extends SyncPorts {
   readonly suite: DocumentSuite
@@ -69,17 +76,20 @@ export class Replica {
   #origin: SyncPeer | 'edge' | undefined
   #sweepAlarm: Alarm | undefined
   #isClosed = false
+  #isDiscarded = false
 
   /** Opens the replica with the content stored on this device. Call `log.connect()` to start syncing. */
   static async open(ports: ReplicaPorts, access: DocumentAccess, options: ReplicaOptions): Promise<Replica> {
     const { suite } = ports
+    if (diverged.has(options.doc)) throw problemError('discarded')
     // The '~' tells `signOut()` that pending updates of the catalogue are not the user's work.
     const tab = (access.creation?.salt === CATALOGUE_SALT ? '~' : '') + toBase64url(suite.random(9))
     const device = new DeviceLog({ ...ports, name: toBase64url(access.id), tab })
     const [{ roster, updates }, confirmed] = await Promise.all([device.load(), device.loadConfirmedHash()])
     const membership = new Membership(suite, access, device)
     await membership.load(roster, access.creation, confirmed)
-    if (updates.length === 0 && options.initial) Y.applyUpdate(options.doc, await options.initial())
+    if (updates.length === 0 && options.initial && !membership.isReader)
+      Y.applyUpdate(options.doc, await options.initial())
     return new Replica(toBase64url(access.id), ports, membership, device, options, updates)
   }
 
@@ -109,7 +119,7 @@ export class Replica {
       device,
       adoption: this.#adoption,
       difference: () =>
-        this.isDamaged
+        this.isDamaged || this.hasDiverged
           ? undefined
           : unlessThrown(() => Y.encodeStateAsUpdate(doc, device.coverage.stateVector)),
       apply: (logged) => this.#apply(logged, 'edge'),
@@ -122,7 +132,7 @@ export class Replica {
       doc,
       membership,
       presence: this.presence,
-      mayShare: () => this.log.maySend || device.pending.size === 0,
+      mayShare: () => !this.hasDiverged && (this.log.maySend || device.pending.size === 0),
       dateMs: ports.dateMs,
       addRoster: (entries, isAllowed) => this.log.addRoster(entries, isAllowed),
       apply: (update, from) => this.#applyUnlogged(update, from),
@@ -130,9 +140,32 @@ export class Replica {
     device.onCommit = () => this.onChange()
     // Resend our awareness state, because the others drop states encrypted with an old key.
     membership.onChange = () => this.presence.announce()
-    if (doc.store.clients.size > 0) device.addPending(Y.encodeStateAsUpdate(doc), 0)
+    if (doc.store.clients.size > 0) this.#addOwnContent(Y.encodeStateAsUpdate(doc))
+    doc.on('afterTransaction', this.#detectReaderEdit)
     doc.on('beforeTransaction', this.#detectDamageSoon)
     this.#restore(updates)
+  }
+
+  get hasDiverged(): boolean {
+    return diverged.has(this.doc)
+  }
+
+  /** True if the application needs a new Y.Doc. A reader can go on using a diverged one until it becomes a writer. */
+  get isDiscarded(): boolean {
+    return this.#isDiscarded || (this.hasDiverged && this.membership.isWriter && !this.log.isClosed)
+  }
+
+  /** Gives up the unsent edits. The application is told only after `deleteStored`, because it may reopen the document at once. */
+  async discard(deleteStored?: () => Promise<void>): Promise<void> {
+    diverged.add(this.doc)
+    this.log.close()
+    try {
+      await this.device.freeze()
+      await deleteStored?.()
+    } finally {
+      this.#isDiscarded = true
+      this.onChange()
+    }
   }
 
   receiveFromPeer(peer: SyncPeer, message: Uint8Array): void {
@@ -145,6 +178,7 @@ export class Replica {
   /** Tells linked peers that this client is leaving, and waits until the device has stored everything. */
   async close(): Promise<void> {
     this.doc.off('update', this.#updated)
+    this.doc.off('afterTransaction', this.#detectReaderEdit)
     this.doc.off('beforeTransaction', this.#detectDamageSoon)
     this.presence.remove(() => true)
     this.presence.awareness.destroy()
@@ -171,7 +205,25 @@ export class Replica {
     doc.on('update', this.#updated) // Yjs ignores a listener that it already has.
   }
 
+  #addOwnContent(update: Uint8Array): void {
+    if (!this.membership.isReader) this.device.addPending(update, 0)
+    else if (!this.device.coverage.contains(new Coverage().add(Coverage.of(update)))) diverged.add(this.doc)
+  }
+
+  /** Yjs calls this before it reports the transaction's update. */
+  readonly #detectReaderEdit = (transaction: Y.Transaction): void => {
+    if (transaction.origin === this || !this.membership.isReader) return
+    if (
+      isFormatCleanup(transaction) &&
+      (this.#origin !== undefined || transaction.deleteSet.clients.size === 0)
+    )
+      return
+    diverged.add(this.doc)
+    this.onChange()
+  }
+
   readonly #updated = (update: Uint8Array, origin: unknown): void => {
+    if (this.hasDiverged) return
     const isLocal = origin !== this
     // Yjs cleans up formatting after remote edits. Such a cleanup is not a user's edit, so we ignore it if this client is not allowed
     // to write.

@@ -3,7 +3,7 @@
 
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { fetchKeys, usersOf } from '../users/index.ts'
-import { readCatalogue } from './catalogue.ts'
+import { listedName } from './catalogue.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { deleteShare, putShare } from './shares.ts'
 import type { Sharing } from './synced-document.ts'
@@ -20,9 +20,9 @@ export function sharingOf(documents: OpenDocuments, document: string, ownName?: 
     withdraw: (id) => deleteShare(documents, document, id),
     async share(user, addMember) {
       const keys = await fetchKeys(host, edge, user)
-      const name = ownName ?? (await readCatalogue(documents, NAME_WAIT_MS)).items.get(document)?.name
+      const name = ownName ?? (await listedName(documents, document, NAME_WAIT_MS))
       const isMember = await addMember({ ...keys, id: parsePeerId(user.id) })
-      if (isMember && user.id !== host.self.id) await putShare(documents, document, name ?? '', keys)
+      if (isMember && user.id !== host.self.id) await putShare(documents, document, name, keys)
     },
   }
 }

@@ -2,6 +2,7 @@
 
 import type { Awareness } from 'y-protocols/awareness'
 import type { Doc } from 'yjs'
+import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
@@ -21,6 +22,7 @@ import {
   within,
 } from '../core/index.ts'
 import type { DocumentMembers, Member, Role, SharedDocument } from './api.ts'
+import { FOLDERS } from './device-log.ts'
 import { formatUrl, parseUrl } from './document-access.ts'
 import type { RosterTask } from './log-sync.ts'
 import type { PublishedIdentity } from './membership.ts'
@@ -29,6 +31,8 @@ import type { Replica } from './replica.ts'
 
 /** How long `close()` waits for the edge to store the last edits. */
 const CLOSE_FLUSH_MS = 1_000
+/** How long `delete()` waits for the document's shares to be withdrawn. The rest are withdrawn in the background. */
+const WITHDRAW_WAIT_MS = 5_000
 
 /** Looks up users, and tells them about this document (sharing.ts). */
 export interface Sharing {
@@ -54,6 +58,8 @@ export class SyncedDocument {
     add: (who, role, options) => this.#within('add', (limits) => this.#add(who, role, limits), options),
     remove: (who, options) => this.#within('remove', (limits) => this.#remove(who, limits), options),
   }
+  /** Resolves to the name that invite URLs carry. */
+  findName = async () => ''
   readonly #host: FeatureHost
   readonly #id: Uint8Array
   readonly #replica: Replica
@@ -62,6 +68,9 @@ export class SyncedDocument {
   #reported: Record<'status' | 'members' | 'roster', string>
   #sharing: (() => Promise<Sharing>) | undefined
   readonly #userIds = new Map<string, string>()
+  /** The members whose user id comes from this device's storage, and has not been looked up again yet. */
+  readonly #remembered = new Set<string>()
+  #storedUserIds = '[]'
   /** Lookups run one at a time, so that a large document stays within the client's rate limit. */
   #lookups = Promise.resolve()
   #closing: Promise<void> | undefined
@@ -82,7 +91,11 @@ export class SyncedDocument {
   }
 
   get role(): Role | undefined {
-    return this.problem === 'removed' ? undefined : this.#replica.membership.slot?.role
+    return this.#hasLostAccess ? undefined : this.#replica.membership.slot?.role
+  }
+
+  get #hasLostAccess(): boolean {
+    return this.problem === 'removed' || this.problem === 'deleted'
   }
 
   get synced(): boolean {
@@ -90,15 +103,20 @@ export class SyncedDocument {
   }
 
   get saved(): SharedDocument['saved'] {
-    const { device } = this.#replica
-    if (this.#hasLateEdit || this.#replica.isDamaged) return 'memory'
+    const { device, isDamaged, hasDiverged } = this.#replica
+    if (this.#hasLateEdit || isDamaged || hasDiverged || this.problem === 'deleted') return 'memory'
     if (device.pending.size === 0) return 'edge'
     return this.#host.isPersistent && device.isStored ? 'device' : 'memory'
   }
 
   get problem(): DocumentProblem | undefined {
-    if (this.#replica.isDamaged) return 'damaged'
-    return this.#replica.device.hasFailed ? 'storage-failed' : this.#replica.log.problem
+    const { log, device, membership, isDamaged, isDiscarded, hasDiverged } = this.#replica
+    const { problem } = log
+    if (problem === 'deleted') return problem
+    if (isDiscarded) return 'discarded'
+    if (isDamaged) return 'damaged'
+    if (device.hasFailed) return 'storage-failed'
+    return problem ?? (hasDiverged && membership.isReader ? 'read-only' : undefined)
   }
 
   get error(): WaypostError | undefined {
@@ -135,7 +153,12 @@ export class SyncedDocument {
   }
 
   /** Enables the member functions that need the user directory. A document that only syncs in the background does without them. */
-  useSharing(load: () => Promise<Sharing>): void {
+  useSharing(load: () => Promise<Sharing>, storedUserIds?: Uint8Array): void {
+    for (const [id, userId] of (storedUserIds ? decodeCbor(storedUserIds) : []) as [string, string][]) {
+      this.#userIds.set(id, userId)
+      this.#remembered.add(id)
+    }
+    this.#storedUserIds = JSON.stringify([...this.#userIds])
     this.#sharing = load
     this.#identifyMembers()
   }
@@ -148,6 +171,18 @@ export class SyncedDocument {
     await within(what, limitsOf(what, limits, this.#host, this.#replica), () => promise).finally(stop)
   }
 
+  async delete(options?: CallOptions): Promise<void> {
+    const { membership } = this.#replica
+    // The edge confirms a deletion as it does for every member, which ends all changes with this error.
+    await this.#change('delete', () => membership.delete(), options).catch((error) => {
+      if (error.code !== 'deleted') throw error
+    })
+    const withdrawAll = async () => {
+      for (const slot of membership.roster.members) await this.#withdrawShare(slot)
+    }
+    await withDeadline(withdrawAll(), WITHDRAW_WAIT_MS, () => {})
+  }
+
   /** Calls `detached` at the moment from which edits are no longer saved. */
   close(detached?: () => unknown): Promise<void> {
     this.#closing ??= this.#close(detached)
@@ -157,7 +192,7 @@ export class SyncedDocument {
   get #state() {
     const status = `${this.role} ${this.synced} ${this.saved} ${this.problem} ${this.hasEnded}`
     const { version } = this.#replica.membership.roster
-    const members = `${version} ${this.problem === 'removed'} ${this.#userIds.size}`
+    const members = `${version} ${this.#hasLostAccess} ${this.#userIds.size}`
     return { status, members, roster: `${version} ${this.synced}` }
   }
 
@@ -177,7 +212,7 @@ export class SyncedDocument {
   #list(): Member[] {
     const { roster, hasPassword } = this.#replica.membership
     // A removed member cannot read the entry that removed it, so its list is out of date.
-    return (hasPassword || this.problem === 'removed' ? [] : roster.members).map(({ id, role }) => ({
+    return (hasPassword || this.#hasLostAccess ? [] : roster.members).map(({ id, role }) => ({
       id: peerIdText(id),
       userId: this.#userIds.get(peerIdText(id)),
       role,
@@ -195,11 +230,17 @@ export class SyncedDocument {
   #identifyMembers(): void {
     const identify = async () => {
       for (const { id, userId } of this.#list()) {
-        const found =
-          userId ?? (this.#closing ? undefined : await (await this.#directory)?.userIdOf(id as PeerId))
+        const isKnown = userId !== undefined && !this.#remembered.has(id)
+        const directory = isKnown || this.#closing ? undefined : await this.#directory
+        const found = await directory?.userIdOf(id as PeerId)
+        if (directory && this.#remembered.delete(id) && found === undefined) this.#userIds.delete(id)
         if (found !== undefined) this.#userIds.set(id, found)
         this.report()
       }
+      const userIds = [...this.#userIds]
+      if (this.#closing || JSON.stringify(userIds) === this.#storedUserIds) return
+      await this.#host.storage.commit(new Map([[FOLDERS.userIds + this.id, encodeCbor(userIds, 'members')]]))
+      this.#storedUserIds = JSON.stringify(userIds)
     }
     this.#lookups = this.#lookups.then(identify).catch(this.#host.reportFailure('looking up members'))
   }
@@ -242,8 +283,9 @@ export class SyncedDocument {
     const { suite } = this.#host
     const seed = suite.random(32)
     const guest = await memberKeys(suite, seed)
+    const name = await this.findName()
     await this.#change('invite', () => this.#replica.membership.invite(guest, role, wallClockMs()), options)
-    return formatUrl({ id: this.#id, seed })
+    return formatUrl({ id: this.#id, seed, name })
   }
 
   async #remove(who: Person, limits: CallOptions): Promise<void> {
@@ -269,13 +311,15 @@ export class SyncedDocument {
       })
     }
     await this.#change('remove', build, limits)
-    // The member is removed whether or not this succeeds. A share that is left behind opens nothing, and its recipient can dismiss it.
-    if (removed?.isAdded) {
-      const id = peerIdText(removed.id)
-      await this.#directory
-        ?.then((sharing) => sharing.withdraw(id))
-        .catch(this.#host.reportFailure('withdrawing a share'))
-    }
+    if (removed) await this.#withdrawShare(removed)
+  }
+
+  /** Never rejects, because a share that is left behind opens nothing, and its recipient can dismiss it. */
+  async #withdrawShare({ id, isAdded }: RosterSlot): Promise<void> {
+    if (!isAdded) return
+    await this.#directory
+      ?.then((sharing) => sharing.withdraw(peerIdText(id)))
+      .catch(this.#host.reportFailure('withdrawing a share'))
   }
 
   async #change(what: string, build: RosterTask['build'], options?: CallOptions): Promise<void> {

@@ -46,6 +46,16 @@ function isDeepDeletion(struct: Y.Item | Y.GC): boolean {
   return depth > DELETED_DEPTH_MAX
 }
 
+/** Returns true if a transaction has done nothing but delete formatting marks. Call it before Yjs collects the deleted content. */
+export function isFormatCleanup(transaction: Y.Transaction): boolean {
+  const { beforeState, afterState, deleteSet } = transaction
+  let isCleanup = [...afterState].every(([client, clock]) => beforeState.get(client) === clock)
+  Y.iterateDeletedStructs(transaction, deleteSet, (struct) => {
+    isCleanup &&= struct instanceof Y.Item && !struct.countable
+  })
+  return isCleanup
+}
+
 /** Finds the updates that damage a Y.Doc when applied after the harmless updates before them. */
 export function harmfulUpdates(updates: readonly Uint8Array[]): Uint8Array[] {
   const rest = [...updates]

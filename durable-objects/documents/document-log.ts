@@ -117,7 +117,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
   mayShare(admin: Uint8Array, member: Uint8Array): boolean {
     const { roster } = this.#server.log
-    return roster.find(admin)?.role === 'admin' && roster.find(member) !== undefined
+    return !roster.isDeleted && roster.find(admin)?.role === 'admin' && roster.find(member) !== undefined
   }
 
   /** Resolves to false if the sender has no room left in this inbox. Rejects if the sender's budget is used up. */

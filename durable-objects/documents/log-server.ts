@@ -73,7 +73,7 @@ export interface LogClient {
   payer?(): Payer
   /** The peer id that the socket's pass proves. */
   peer?(): Uint8Array | undefined
-  /** Credits the storage budget with the bytes that a checkpoint has freed. */
+  /** Credits the storage budget with the bytes that a checkpoint or a deletion has freed. */
   release?(bytes: number): void
 }
 
@@ -191,7 +191,7 @@ export class LogServer {
     if (!this.clients.has(client)) return
     if (typeof slot !== 'object') return this.#deny(client, slot)
     const page = this.#page(request, slot)
-    const isMember = slot.invitation === undefined
+    const isMember = this.#hasContentFor(slot)
     record.slot = slot.number
     record.isCurrent = isMember && page.isLast
     if (record.isCurrent && !record.isPresent) this.#options.welcome?.(client)
@@ -218,7 +218,7 @@ export class LogServer {
       roster.push(encodeLogEntry(entry))
       bytes += sizeOfEntry(entry)
     }
-    if (slot.invitation !== undefined) return this.#pageWith({ roster, after: request.seq })
+    if (!this.#hasContentFor(slot)) return this.#pageWith({ roster, after: request.seq })
     const { checkpoint } = log
     const isRestart = request.base > checkpoint.seq || !log.has(request)
     const after = isRestart ? checkpoint.seq : request.seq
@@ -291,8 +291,15 @@ export class LogServer {
     // Only `create`, `invite` and `add` entries are refused when the log is full, so a writer cannot block its own removal by filling the log.
     const isOptional = kind === 'create' || kind === 'invite' || kind === 'add'
     if ((isOptional ? log.bytes : log.rosterBytes / 2) + sizeOfEntry(entry) > bytesMax) return 'over-quota'
-    await client.pay?.(costOf(entry, [], kind === 'create' ? NEW_DOCUMENT_COST : NOTHING))
+    // A deletion that frees storage must work even when the budget is used up.
+    const freedBytes = kind === 'delete' ? log.bytes - log.rosterBytes - sizeOfEntry(entry) : 0
+    if (freedBytes > 0) client.release?.(freedBytes)
+    else await client.pay?.(costOf(entry, [], kind === 'create' ? NEW_DOCUMENT_COST : NOTHING))
     log.changeRoster(entry, change, nowMs())
+    if (kind === 'delete') {
+      log.compact(log.head.seq, [], [])
+      this.#ballot.close()
+    }
     this.#pausedUntilMs = 0
     for (const other of this.clients) {
       const ended = change.ended?.find(({ number }) => number === other.record.slot)
@@ -403,7 +410,11 @@ export class LogServer {
 
   #memberOf({ record }: LogClient): RosterSlot | undefined {
     const slot = this.log.roster.slots[record.slot ?? -1]
-    return slot?.invitation === undefined ? slot : undefined
+    return slot && this.#hasContentFor(slot) ? slot : undefined
+  }
+
+  #hasContentFor({ invitation }: RosterSlot): boolean {
+    return invitation === undefined && !this.log.roster.isDeleted
   }
 
   #mayWrite(client: LogClient): boolean {

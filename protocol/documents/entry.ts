@@ -17,6 +17,7 @@ const KINDS = [
   'leave',
   'add',
   'replace',
+  'delete',
 ] as const
 export const ROLES = ['read', 'write', 'admin'] as const
 /** The digest of an empty log. It is also the `previous` field of an entry that has no predecessor. */
@@ -118,4 +119,4 @@ export const readRole = t.oneOf(...ROLES).read
  * could lock the others out with useless envelopes.
  */
 export const needsSendRight = ({ kind }: Pick<EntryFields, 'kind'>): boolean =>
-  ['create', 'invite', 'add', 'remove'].includes(kind)
+  ['create', 'invite', 'add', 'remove', 'delete'].includes(kind)

@@ -96,6 +96,11 @@ export class DocumentRoster {
     return this.epochs.length - 1
   }
 
+  /** True once an admin has deleted the document. The slots stay active, so that their holders can still read the entry that proves it. */
+  get isDeleted(): boolean {
+    return this.entries.at(-1)?.kind === 'delete'
+  }
+
   /** The slots of the current members and of the unused invitations. */
   get active(): RosterSlot[] {
     return this.slots.filter(({ until }) => until > this.version)
@@ -222,13 +227,14 @@ export class DocumentRoster {
         ? { added: { role: readRole(from), ...readMemberRecord(from) }, proof: from.bytes(SIZES.hash) }
         : undefined
     const signer = this.signerOf(entry)
-    if (signer === undefined) return undefined
+    if (signer === undefined || this.isDeleted) return undefined
     if (signer.invitation !== undefined) return kind === 'join' ? this.#join(signer, from) : undefined
     // The roster of a password-protected document never changes, because all its users share a single slot.
     if (signer.number === 0 && signer.role !== 'admin') return undefined
     if (kind === 'leave') return { ended: [signer] }
     if (kind === 'replace') return this.#replace(signer, from)
     if (signer.role !== 'admin') return undefined
+    if (kind === 'delete') return {}
     if (kind === 'invite') return this.#invite(signer, from)
     if (kind === 'add') return this.#add(signer, from)
     return kind === 'remove' ? this.#remove(signer, from) : undefined

@@ -4,10 +4,10 @@
 import { expect, it } from 'vitest'
 import type { Replica } from '../../client/documents/replica.ts'
 import { concat } from '../../protocol/core/base/bytes.ts'
-import { DAY_MS } from '../../protocol/core/base/units.ts'
+import { DAY_MS, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { memberKeys, memberRecord } from '../../protocol/documents/crypto/keys.ts'
 import { encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
-import { documentFrame } from '../../protocol/documents/frames.ts'
+import { documentFrame, parseDocumentFrame, RESULTS } from '../../protocol/documents/frames.ts'
 import { REMOVAL_PAUSE_MS, VOTE_TIMEOUT_MS } from '../../protocol/documents/limits.ts'
 import { KEY_ENVELOPE_BYTES } from '../../protocol/documents/roster.ts'
 import { link, type SimulatedDevice, type SimulatedTab } from './simulation/device.ts'
@@ -320,4 +320,74 @@ it('a member that is cut off from the edge learns of a removal from a peer, and 
   bodyOf(bob).insert(1, 'b')
   await document.pass(2_000)
   expect([owner, bob, eve].map((device) => bodyOf(device).toString())).toEqual(['ab', 'ab', 'e'])
+})
+
+it('a deletion leaves only the roster at the edge, and nothing can be appended afterwards', async () => {
+  const document = await create(2)
+  const { edge, owner } = document
+  const bob = await document.admit('bob', 'admin')
+  const mallory = await document.admit('mallory', 'write')
+  await type(document, owner, 'abc')
+  const [admin, writer] = [replicaOf(owner).membership, replicaOf(mallory).membership]
+  expect(admin.roster.check(await writer.sign('delete', NO_BYTES))).toBeUndefined()
+  edge.unreachable.add('bob')
+  edge.cut('bob')
+  bodyOf(bob).insert(0, 'offline')
+  document.changeRoster(replicaOf(owner), () => admin.delete())
+  await document.pass(5_000)
+  edge.unreachable.clear()
+  edge.restart()
+  await document.pass(60_000)
+  for (const device of [owner, bob, mallory]) expect(replicaOf(device).log.problem).toBe('deleted')
+
+  const results: unknown[] = []
+  const send = (frame: Uint8Array) => results.push(RESULTS[parseDocumentFrame(frame)?.number ?? 0])
+  const record = { id: owner.access.id, address: 0, slot: 0 }
+  const client = { record, send, denied: () => 0, save() {}, close() {} }
+  edge.server.clients.add(client)
+  for (const kind of ['edit', 'leave', 'delete'] as const) {
+    const payload = encodeLogEntry(await admin.sign(kind, NO_BYTES))
+    await edge.server.receive(client, { kind: 'append', number: 0, payload })
+  }
+  expect(results).toEqual(['not-allowed', 'not-allowed', 'not-allowed'])
+  expect([...edge.rows.values.keys()].filter((key) => !key.startsWith('roster/'))).toEqual(['checkpoint'])
+  expect(edge.server.log.bytes).toBe(edge.server.log.rosterBytes)
+})
+
+it('a deletion that comes from a peer instead of the edge is ignored', async () => {
+  const document = await create()
+  const bob = await document.admit('bob', 'write')
+  await document.settle([document.owner])
+  document.edge.unreachable.add('ada')
+  document.edge.cut('ada')
+  const { membership } = replicaOf(document.owner)
+  await membership.add([encodeLogEntry(await membership.delete())])
+  bodyOf(document.owner).insert(0, 'a')
+  link(document, [...document.owner.tabs, ...bob.tabs] as [SimulatedTab, SimulatedTab])
+  await document.pass(10_000)
+  expect([`${bodyOf(bob)}`, replicaOf(bob).membership.roster.isDeleted]).toEqual(['a', false])
+})
+
+it("an edit by a reader's observer reaches nobody after a promotion, not even through another tab", async () => {
+  const document = await create()
+  const bob = await document.admit('bob', 'read')
+  bodyOf(bob).observe(() => bodyOf(bob).delete(0, bodyOf(bob).length))
+  await type(document, document.owner, 'a')
+  replicaOf(bob).membership.invitation = await document.invite('write')
+  void replicaOf(bob).log.sendDue()
+  await document.pass(5_000)
+  await bob.openTab()
+  await document.pass(120_000)
+  expect([`${bodyOf(document.owner)}`, replicaOf(bob).isDiscarded]).toEqual(['a', true])
+})
+
+it("Yjs's own cleanup of formatting does not count as a reader's edit", async () => {
+  const document = await create()
+  const [bob, carol] = [await document.admit('bob', 'write'), await document.admit('carol', 'read')]
+  let cleanups = 0
+  bodyOf(carol).observe((_, { local }) => local && cleanups++)
+  await type(document, document.owner, 'abc')
+  for (const device of [document.owner, bob]) bodyOf(device).format(0, 2, { bold: true })
+  await document.pass(20_000)
+  expect([cleanups > 0, replicaOf(carol).hasDiverged]).toEqual([true, false])
 })

@@ -172,7 +172,9 @@ it('adding a member again changes its role, and a demotion changes the keys but 
   await shows(reader, 'kept')
 
   await spec.members.add({ userId: bob.userId }, 'write')
-  await shows(reader, 'later kept')
+  await expect.poll(() => copy.error?.code).toBe('discarded')
+  body(await openDocument(bob.client, spec.url)).insert(0, 'still ')
+  await shows(reader, 'still kept')
   await expect(spec.members.add({ userId: ada.userId }, 'read')).rejects.toMatchObject({
     code: 'not-allowed',
   })

@@ -30,6 +30,17 @@ function Notes({ edge, name }: Props) {
   return button(notes ? `${text}: ${saved}` : state, () => notes?.doc.getText().insert(0, 'the '))
 }
 
+function Board({ edge, name }: Props) {
+  const [board, { role }] = hooks.useDocument(clientFor(edge), name)
+  const text = hooks.useContent(board, (doc) => doc.getText().toString())
+  const [others, update] = hooks.useAwareness<{ x: number; y: number }>(board)
+  return button(`${role} ${text} [${others.map(({ state }) => state.x)}]`, () => {
+    update({ x: 2 })
+    update({ y: 3 })
+    board?.doc.getText().insert(0, 'my ')
+  })
+}
+
 function News({ edge, name }: Props) {
   const [headline, setHeadline] = useState('')
   const [news, { size }] = hooks.useTopic<string>(clientFor(edge), name)
@@ -95,7 +106,7 @@ function Login({ edge, name = '' }: Props) {
   return button(`${isOnline} ${error?.code}`, retry)
 }
 
-const COMPONENTS = { Notes, News, Owner, Failing, Account, Devices, Login }
+const COMPONENTS = { Notes, Board, News, Owner, Failing, Account, Devices, Login }
 
 /** Renders a component `count` times. */
 export function render(component: keyof typeof COMPONENTS, props: Props, count = 1): void {

@@ -2,6 +2,7 @@
 // files, members and the lists of documents and devices.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { openDocument } from '../../client/documents/index.ts'
 import { createIdentitySecret, createToken } from '../../client/token.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { listDevices, removeDevice } from '../../client/users/api.ts'
@@ -57,6 +58,25 @@ describe('a component', { tags: ['slow'] }, () => {
     await expect.poll(() => openSockets).toBe(1)
     await page.evaluate('app.root.unmount()')
     await expect.poll(() => openSockets).toBe(0)
+  })
+
+  it("shares cursors only while it is a member, and gets a copy without a reader's edits when promoted", async () => {
+    const { page, render, shows } = await open()
+    const board = await openDocument(await openClient(edge.url), 'board')
+    const cursors = () => [...board.awareness.getStates().values()]
+    board.doc.getText().insert(0, 'plan')
+    board.awareness.setLocalState({ x: 1 })
+    await render('Board', await board.members.invite('read'))
+    await shows('read plan [1]')
+    await page.click('button')
+    await shows('read my plan [1]')
+    await expect.poll(cursors).toEqual([{ x: 1 }, { x: 2, y: 3 }])
+    const guest = board.members.list()[1]?.id as string
+    await board.members.add(guest, 'write')
+    await shows('write plan [1]')
+    await board.members.remove(guest)
+    await shows('undefined plan []')
+    await expect.poll(cursors).toEqual([{ x: 1 }])
   })
 
   it("shows a topic's size and messages, and the client's status", async () => {

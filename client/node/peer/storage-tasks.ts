@@ -20,8 +20,8 @@ const CONTENT_TIMEOUT_MS = 3_600_000
 const TASKS_MAX = 500
 
 const FOLDER = 'requests/'
-/** Matches the end of an invite URL, which holds the document's id and the invite's secret. */
-const INVITE_SECRET = /#waypost=([\w-]{86}|[\w-]{43})$/
+/** Matches the end of an invite URL, which holds the document's id, the invite's secret and a name of up to 384 bytes. */
+const INVITE_SECRET = /#waypost=([\w-]{86,598}|[\w-]{43})$/
 
 export class StorageTasks {
   readonly #waypost: Waypost
@@ -102,7 +102,9 @@ export class StorageTasks {
     let isOver = false
     return {
       isOver: () => {
-        isOver ||= document.error?.code === 'removed' || this.#usedBesides(name) + bytes() > this.#bytesMax
+        isOver ||=
+          ['removed', 'deleted'].includes(document.error?.code ?? '') ||
+          this.#usedBesides(name) + bytes() > this.#bytesMax
         if (isOver) void document.close()
         return isOver
       },

@@ -27,7 +27,15 @@ export const HINTS = {
 } as const
 
 /** Codes that only documents, streams and other features report. Each such error brings its own hint, so that other pages do not download the text. */
-type DocumentCode = 'removed' | 'read-only' | 'damaged' | 'checkpoint-mismatch' | 'internal'
+type DocumentCode =
+  | 'removed'
+  | 'deleted'
+  | 'discarded'
+  | 'invalid-url'
+  | 'read-only'
+  | 'damaged'
+  | 'checkpoint-mismatch'
+  | 'internal'
 type LazyCode = 'reset' | 'too-few-peers' | 'rejected' | 'mailbox-full' | 'identity-conflict' | 'not-found'
 type SignOutCode = 'signed-out' | 'unsent-work'
 

@@ -21,7 +21,7 @@ export async function downloadByUrl(edge: string, link: string) {
   const secret = Buffer.from(link.split('#waypost=')[1] ?? '', 'base64url')
   const [id, invitation, member] = [
     secret.subarray(0, 32),
-    memberOf(secret.subarray(32)),
+    memberOf(secret.subarray(32, 64)),
     memberOf(randomBytes(32)),
   ]
   using invited = await openSocket(edge, id, invitation)
