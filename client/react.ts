@@ -3,12 +3,12 @@
 // This file adds the hooks of the optional features to those of the core. Each one imports its feature when it is first used, so a page
 // downloads only the features that it needs.
 
-import { useCallback, useEffect } from 'react'
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted, sleep } from '../protocol/core/base/promises.ts'
 import type { Agreement, AgreementOptions, openAgreement } from './agreement/index.ts'
 import type { ConnectOptions, Waypost } from './core/api.ts'
 import { loadFailed } from './core/base/lazy-code.ts'
+import { oncePer } from './core/base/once-per.ts'
 import type { DocumentOptions, ListedDocument, Member, SharedDocument } from './documents/index.ts'
 import { connect, identities } from './index.ts'
 import {
@@ -108,6 +108,7 @@ const DOCUMENTS: Kind<Waypost, string, DocumentOptions, SharedDocument, Document
     members: members.list(),
   }),
   isReadableWhenClosed: true,
+  reopensAfter: 'discarded',
 }
 
 /**
@@ -122,13 +123,16 @@ export function useDocument(
   nameOrUrl: string | null | undefined,
   options?: DocumentOptions,
 ): [SharedDocument | undefined, HandleStatus & Partial<DocumentDetails>] {
-  const [document, status] = useHandle(DOCUMENTS, waypost, nameOrUrl, options)
-  const isDiscarded = document !== undefined && status.error?.code === 'discarded'
-  useEffect(() => void (isDiscarded && status.retry()), [isDiscarded, status.retry])
-  return [document, status]
+  return useHandle(DOCUMENTS, waypost, nameOrUrl, options)
 }
 
+// These keep their identity between renders, so that effects can depend on them.
 const NOBODY = [] as const
+const ignore = () => {}
+const updaterOf = oncePer(
+  (awareness: SharedDocument['awareness']) => (fields: object) =>
+    awareness.setLocalState({ ...awareness.getLocalState(), ...fields }),
+)
 
 /** Another tab or device that has a document open, as returned by `useAwareness`. */
 export interface AwarenessPeer<State> {
@@ -161,11 +165,7 @@ export function useAwareness<State extends object = Record<string, unknown>>(
         .filter(([clientId]) => clientId !== source.clientID)
         .map(([clientId, state]) => ({ clientId, state: state as Partial<State> })),
   )
-  const update = useCallback(
-    (fields: Partial<State>) => awareness?.setLocalState({ ...awareness.getLocalState(), ...fields }),
-    [awareness],
-  )
-  return [others ?? NOBODY, update]
+  return [others ?? NOBODY, awareness ? updaterOf(awareness) : ignore]
 }
 
 /**

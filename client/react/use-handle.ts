@@ -20,6 +20,8 @@ export interface Kind<Parent, Name, Options, Opened, Details> {
   read(opened: Opened): Details & Pick<Handle, 'state' | 'error'>
   /** True if the hook keeps returning a closed handle, because its content can still be read. */
   readonly isReadableWhenClosed?: boolean
+  /** If a handle closes with this error code, the hook opens a new one. */
+  readonly reopensAfter?: WaypostError['code']
 }
 
 /** The options that decide what is opened. Changing one of them opens a new handle. */
@@ -89,6 +91,8 @@ export function useHandle<
   }, [kind, request])
   const { opened, error, isFinal } = result?.of === request ? result : {}
   const details = useSelected(opened, kind.watch, kind.read)
+  const mustReopen = details?.error !== undefined && details.error.code === kind.reopensAfter
+  useEffect(() => void (mustReopen && retry()), [mustReopen, retry])
   const status = useMemo(
     () =>
       ({ state: isFinal ? 'closed' : 'connecting', error, ...details, retry }) as HandleStatus &
