@@ -67,7 +67,7 @@ it('moves own and shared documents with their roles, locks the old key out, and 
   await shows(named, 'spec 2')
   expect(named.members.list()).toMatchObject([{ id, role: 'admin' }])
   const listed = await listDocuments(phone)
-  expect(listed.map(({ name }) => name).sort()).toEqual(['added', 'poll', 'spec', 'unopened', undefined])
+  expect(listed.map(({ name }) => name).sort()).toEqual(['added', 'invited', 'poll', 'spec', 'unopened'])
   for (const [theirs, role] of [
     [invited, 'read'],
     [added, 'write'],
