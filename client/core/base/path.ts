@@ -5,6 +5,7 @@ import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import type { Binding } from '../../../protocol/core/session/handshake/channel-binding.ts'
 import type { Hello } from '../../../protocol/core/session/handshake/initiator.ts'
 import type { Role } from '../../../protocol/core/session/handshake/session.ts'
+import type { HandshakeLoad } from '../../../protocol/core/session/key-exchange/handshake-load.ts'
 import type { RecordChannel } from '../../../protocol/core/session/records/record-layer.ts'
 
 export interface Path {
@@ -16,6 +17,8 @@ export interface Path {
   binding(role: Role): Binding
   /** The first handshake message, if the peer already received it together with our join. */
   readonly sentHello?: Hello | undefined
+  /** Shared by all paths through one room. */
+  readonly load?: HandshakeLoad | undefined
   /** Takes ownership of the bytes, and may overwrite the `RECORD_FRONT_BYTES` that precede them in their buffer. */
   send(channel: ChannelName, bytes: Uint8Array): void
   /** Tells the path that a record is still being encrypted, so that it can wait and send several records in one batch. */

@@ -6,6 +6,7 @@ import type { KnownMember, Roster } from '../../../protocol/core/room/client/ros
 import type { Binding, MemberAddress } from '../../../protocol/core/session/handshake/channel-binding.ts'
 import type { Hello } from '../../../protocol/core/session/handshake/initiator.ts'
 import type { Role } from '../../../protocol/core/session/handshake/session.ts'
+import type { HandshakeLoad } from '../../../protocol/core/session/key-exchange/handshake-load.ts'
 import { bothEnds, type Path } from '../base/path.ts'
 
 /** The part of a room that a link uses. A circuit through a peer implements it too. */
@@ -14,6 +15,7 @@ export interface Relay {
   readonly network: string
   /** The first handshake message, if all members received it together with our join. */
   readonly sentHello: Hello | undefined
+  readonly load?: HandshakeLoad
   readonly machine: { readonly roster: Pick<Roster, 'access'> }
   /** Returns undefined if the member cannot be reached through this relay right now. */
   pathTo(connectionId: string): RelayPath | undefined
@@ -50,6 +52,10 @@ export class RelayPath implements Path {
 
   get sentHello(): Hello | undefined {
     return this.#room.sentHello
+  }
+
+  get load(): HandshakeLoad | undefined {
+    return this.#room.load
   }
 
   send(_channel: ChannelName, payload: Uint8Array): void {

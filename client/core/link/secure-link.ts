@@ -102,7 +102,7 @@ export class SecureLink {
     const id = ++this.#lastPath
     const parts = { receivedOn: new Set<ChannelName>(), writers: new Map<ChannelName, RecordWriter>() }
     this.#paths.set(path, { id, path, attached: undefined, open: false, inherited: false, ...parts })
-    this.#runner.dispatch({ kind: 'pathUp', path: id, via: path.via })
+    this.#runner.dispatch({ kind: 'pathUp', path: id, via: path.via, load: path.load })
   }
 
   removePath(path: Path): void {

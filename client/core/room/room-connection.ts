@@ -12,6 +12,7 @@ import {
 import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
 import type { Hello } from '../../../protocol/core/session/handshake/initiator.ts'
+import { HandshakeLoad } from '../../../protocol/core/session/key-exchange/handshake-load.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { EdgeSocket } from '../edge/edge-socket.ts'
 import type { Edges } from '../edge/edges.ts'
@@ -57,6 +58,7 @@ export class RoomConnection implements Relay {
   readonly name: string
   readonly network: string
   readonly machine: RoomClientMachine
+  readonly load: HandshakeLoad
   readonly #options: RoomConnectionOptions
   /** In a room with a password, the password filter wraps this listener before the connection starts. */
   listener: RoomListener
@@ -87,6 +89,7 @@ export class RoomConnection implements Relay {
       firstJoinWithinMs,
       dropsLostMembers,
     })
+    this.load = new HandshakeLoad(this.machine.roster)
     this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
   }
 

@@ -24,7 +24,7 @@ interface CrowdedRoom {
   readonly megabitsPerSecond: number
 }
 
-async function sendFirstMessage({ members, megabitsPerSecond }: CrowdedRoom) {
+export async function sendFirstMessage({ members, megabitsPerSecond }: CrowdedRoom) {
   const product = (await loadProduct(
     CORE_ENTRY,
     { ...PLATFORM, toyCrypto: toyCrypto(SIZES) },
@@ -72,7 +72,7 @@ export const firstMessage: LongRun = {
   size: 100,
   async run(members, { print }) {
     const faults: string[] = []
-    for (const megabitsPerSecond of [100, 5, 0.75]) {
+    for (const megabitsPerSecond of [100, 5, 0.75, 0.4]) {
       const { errors, ...result } = await sendFirstMessage({ members, megabitsPerSecond })
       print(`${megabitsPerSecond} Mbit/s: ${JSON.stringify(result)}`)
       faults.push(...errors)

@@ -20,6 +20,7 @@ import type { Machine } from '../../base/machine-interface.ts'
 import type { PathName } from '../../base/traffic.ts'
 import type { MessageType } from '../handshake/layout.ts'
 import type { Role } from '../handshake/session.ts'
+import type { HandshakeLoad } from './handshake-load.ts'
 
 /** An unanswered handshake message is resent after this time, with exponential backoff up to the maximum. */
 const HANDSHAKE_RESEND_MS = 1_000
@@ -74,8 +75,8 @@ export type TaskResult =
 export type KeyExchangeInput =
   /** The host has something to send to the peer. */
   | { readonly kind: 'wanted' }
-  /** The host numbers the paths, and never reuses a number. */
-  | { readonly kind: 'pathUp'; readonly path: number; readonly via: PathName }
+  /** The host numbers the paths, and never reuses a number. All paths through one room share a `load`. */
+  | { readonly kind: 'pathUp'; readonly path: number; readonly via: PathName; readonly load?: HandshakeLoad | undefined }
   | { readonly kind: 'pathDown'; readonly path: number }
   | {
       readonly kind: 'message'
@@ -131,12 +132,15 @@ interface ResendingTask {
   /** Undefined while the host is still creating the message. */
   message?: Uint8Array
   tries: number
+  /** When the message was first sent. */
+  sinceMs?: number
   dueAtMs?: number
 }
 
 interface PathState {
   readonly id: number
   readonly via: PathName
+  readonly load: HandshakeLoad | undefined
   /** True if the session has assigned a number to this path. */
   attached: boolean
   /** True if records may be sent on this path. */
@@ -191,8 +195,8 @@ class PathKeys {
     return [...this.#paths.values()].map(({ join }) => join?.dueAtMs)
   }
 
-  up(id: number, via: PathName): void {
-    this.#paths.set(id, { id, via, attached: false, open: false, join: undefined })
+  up(id: number, via: PathName, load: HandshakeLoad | undefined): void {
+    this.#paths.set(id, { id, via, load, attached: false, open: false, join: undefined })
   }
 
   down(id: number): void {
@@ -284,6 +288,13 @@ class PathKeys {
   }
 
   send(sender: ResendingTask, path: number, message: Uint8Array, nowMs: number, isSent = false): void {
+    const load = this.get(path)?.load
+    if (sender.sinceMs === undefined) load?.advanced(nowMs)
+    else if (load?.isQueuedHere(sender.sinceMs, nowMs)) {
+      sender.dueAtMs = nowMs + HANDSHAKE_RESEND_MS
+      return
+    }
+    sender.sinceMs ??= nowMs
     sender.message = message
     sender.dueAtMs = nowMs + backoffMs(sender.tries, HANDSHAKE_RESEND_MS, HANDSHAKE_RESEND_MAX_MS)
     sender.tries++
@@ -374,7 +385,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   /** The peer's handshakes, by path. A peer that joins several rooms sends an M1 with each join, but continues only one of them. */
   readonly #answers = new Map<number, Answer>()
   /** The handshake that produced the session. We keep it so that we can resend M3, until we know that the peer has received it. */
-  #finished: { readonly task: number; readonly path: number } | undefined
+  #finished: { readonly task: number; readonly path: number; readonly reply: Uint8Array | undefined } | undefined
   #isWanted = false
   /** True if the session must be replaced. */
   #isStale = false
@@ -417,7 +428,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
         this.#isWanted = true
         return
       case 'pathUp':
-        return this.#paths.up(input.path, input.via)
+        return this.#paths.up(input.path, input.via, input.load)
       case 'pathDown':
         return this.#pathDown(input.path)
       case 'message':
@@ -425,7 +436,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       case 'result':
         return this.#result(input.task, input.result, nowMs)
       case 'received':
-        return this.#received(input.session, input.path)
+        return this.#received(input.session, input.path, nowMs)
       case 'broken': {
         const path = this.#paths.get(input.path)
         if (path?.attached !== true) return
@@ -433,13 +444,24 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
         return this.#paths.giveUp(path)
       }
       case 'unanswered':
-        // Until a record of our last handshake has arrived, the peer may really lack its keys.
-        if (this.#session === undefined || (nowMs < this.#renewableAtMs && !this.#finished)) return
-        this.#renewableAtMs = nowMs + RENEWAL_PAUSE_MS
-        return this.#startOver()
+        return this.#session && this.#unanswered(this.#session, nowMs)
       case 'wake':
         return this.#wake(nowMs)
     }
+  }
+
+  #unanswered({ path, sinceMs }: SessionState, nowMs: number): void {
+    const load = this.#paths.get(path)?.load
+    if (load?.mayBeQueued(sinceMs, nowMs)) {
+      // A new handshake would wait in the same queue. If our M3 was lost instead, the peer is still waiting for it.
+      const finished = this.#finished
+      if (finished?.reply && !load.isQueuedHere(sinceMs, nowMs)) this.#transmit(finished.path, finished.reply)
+      return
+    }
+    // Until a record of our last handshake has arrived, the peer may really lack its keys.
+    if (nowMs < this.#renewableAtMs && !this.#finished) return
+    this.#renewableAtMs = nowMs + RENEWAL_PAUSE_MS
+    this.#startOver()
   }
 
   #pathDown(id: number): void {
@@ -524,10 +546,11 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     this.#feed(task, first)
   }
 
-  #received(session: number, id: number): void {
+  #received(session: number, id: number, nowMs: number): void {
     if (session !== this.#session?.id) return
     if (this.#finished?.task === session) this.#endFinished()
     const path = this.#paths.get(id)
+    path?.load?.advanced(nowMs)
     if (path?.attached === true && !path.open) this.#paths.open(path, false)
   }
 
@@ -554,7 +577,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
         // while the loser keeps answering.
         if (this.#config.wins) this.#endAnswers()
         this.#endFinished()
-        this.#finished = { task: dial.task, path: dial.path }
+        this.#finished = { task: dial.task, path: dial.path, reply: result.reply }
         return this.#adopt(dial, result.role, nowMs)
       case 'impossible':
         this.#endDial()
@@ -586,6 +609,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     this.#session = { id, role, path, sinceMs: nowMs }
     this.#isWanted = false
     this.#isStale = false
+    this.#paths.get(path)?.load?.advanced(nowMs)
     this.#paths.adopt(this.#session)
   }
 
@@ -593,8 +617,10 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     if (isDue(this.#dial, nowMs)) this.#dialAgain(this.#dial, nowMs)
     for (const answer of this.#answers.values()) {
       if (!isDue(answer, nowMs)) continue
-      const { message, tries } = answer
-      if (message === undefined || tries > CROSSED_DIAL_TRIES) this.#endAnswer(answer.path)
+      const { message, tries, sinceMs = nowMs } = answer
+      // The initiator repeats M1 or M3 if one of them goes unanswered, and it knows better than we do whether it is overloaded.
+      if (this.#paths.get(answer.path)?.load?.mayBeQueued(sinceMs, nowMs)) answer.dueAtMs = nowMs + HANDSHAKE_RESEND_MS
+      else if (message === undefined || tries > CROSSED_DIAL_TRIES) this.#endAnswer(answer.path)
       else this.#paths.send(answer, answer.path, message, nowMs)
     }
     if (this.#paths.wake(nowMs) === 'lost') this.#startOver()
