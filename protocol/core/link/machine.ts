@@ -153,7 +153,9 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
    */
   #expectsVerdict = false
   #isDirectAlive = false
-  readonly #sending: Record<Lane, SendingLane>
+  /** Lanes are created on first use, because most links in a large room never send anything. */
+  readonly #sending: Partial<Record<Lane, SendingLane>> = {}
+  readonly #settings: PrioritySettings | undefined
   #receiving: Receiving | undefined
   readonly #held = perLane((): UnreadBytes => ({ bytes: 0 }))
   /** Undefined until there is a direct path. */
@@ -170,7 +172,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   /** `epoch` must be greater than that of any earlier link of this client to the same peer. */
   constructor(epoch: number, { needsVerdicts = false, resumeAt, settings }: LinkOptions = {}) {
-    this.#sending = perLane((lane) => new SendingLane(lane, settings))
+    this.#settings = settings
     this.#epoch = epoch
     this.#needsVerdicts = needsVerdicts
     if (resumeAt === undefined) return
@@ -197,11 +199,11 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   get waitingMessages(): number {
-    return LANES.reduce((sum, lane) => sum + this.#sending[lane].waitingMessages, 0)
+    return LANES.reduce((sum, lane) => sum + (this.#sending[lane]?.waitingMessages ?? 0), 0)
   }
 
   get bytesInFlight(): number {
-    return LANES.reduce((sum, lane) => sum + this.#sending[lane].bytesInFlight, 0)
+    return LANES.reduce((sum, lane) => sum + (this.#sending[lane]?.bytesInFlight ?? 0), 0)
   }
 
   /** True if no message is queued or unacknowledged, in which case the host may delete the link. */
@@ -212,8 +214,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   get wakeAtMs(): number | undefined {
     const times: (number | undefined)[] = [this.#direct?.wakeAtMs()]
     for (const lane of LANES) {
-      times.push(this.#sending[lane].nextDeadlineMs())
-      times.push(this.#sending[lane].resendAtMs)
+      times.push(this.#sending[lane]?.nextDeadlineMs())
+      times.push(this.#sending[lane]?.resendAtMs)
       if (this.#owed.has(lane)) times.push(this.#acknowledgedAtMs[lane] + spacingOf(lane))
     }
     const due = times.filter((time) => time !== undefined)
@@ -232,10 +234,10 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     switch (input.kind) {
       case 'send': {
         const { token, lane, data, deadlineMs, gate, priority = 'normal' } = input
-        return this.#sending[lane].push({ token, data, deadlineMs, gate, priority, cut: 0, expired: false })
+        return this.#sendingOn(lane).push({ token, data, deadlineMs, gate, priority, cut: 0, expired: false })
       }
       case 'cancel':
-        for (const lane of LANES) this.#sending[lane].cancel(input.token)
+        for (const lane of LANES) this.#sending[lane]?.cancel(input.token)
         return
       case 'datagram':
         if (this.#path === undefined) return
@@ -263,7 +265,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
         return this.#consumed(input.lane, input.bytes)
       case 'abandon':
         for (const lane of LANES) {
-          for (const { token } of this.#sending[lane].abandon())
+          for (const { token } of this.#sending[lane]?.abandon() ?? [])
             this.#emit({ kind: 'settled', token, outcome: 'abandoned' })
         }
         return
@@ -280,9 +282,9 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     this.#choosePath()
     for (const lane of LANES) {
       const sending = this.#sending[lane]
-      for (const { token } of sending.expire(nowMs))
+      for (const { token } of sending?.expire(nowMs) ?? [])
         this.#emit({ kind: 'settled', token, outcome: 'timeout' })
-      this.#pump(sending, nowMs)
+      if (sending !== undefined) this.#pump(sending, nowMs)
       if (!this.#expectsVerdict) this.#acknowledge(lane, nowMs)
     }
   }
@@ -373,7 +375,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   #acknowledged(frame: FrameOf<'linkAck'>, path: PathName, nowMs: number): void {
     if (frame.epoch !== this.#epoch) return this.#emit({ kind: 'drop', reason: 'stale' })
-    const sending = this.#sending[frame.lane]
+    const sending = this.#sendingOn(frame.lane)
     const { settled, roundTrip, drop } = sending.acknowledge(frame.next, frame.windowBytes, nowMs)
     if (drop === undefined) this.#direct?.answered(path, nowMs, this.bytesInFlight > 0)
     else this.#emit({ kind: 'drop', reason: drop })
@@ -410,6 +412,11 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   // ---- sending -------------------------------------------------------------------------------
+
+  #sendingOn(lane: Lane): SendingLane {
+    this.#sending[lane] ??= new SendingLane(lane, this.#settings)
+    return this.#sending[lane]
+  }
 
   #owe(lane: Lane, path: PathName | undefined): void {
     if (path !== undefined && this.#receiving?.lanes[lane] !== undefined) this.#owed.set(lane, path)
