@@ -35,7 +35,7 @@ export const HELLO_BYTES_MAX = 1_536
 export const KEEP_ALIVE_MS = 10_000
 
 /**
- * A member expires this long after its last ping. The timeout tolerates two lost pings. The next sweep removes the member, at
+ * A member expires this long after its last ping or message. The timeout tolerates two lost pings. The next sweep removes the member, at
  * most 45 s after it disappeared.
  */
 export const PRESENCE_TIMEOUT_MS = 30_000

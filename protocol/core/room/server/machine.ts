@@ -277,11 +277,11 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     return this.#departures
   }
 
-  /** Removes every member whose last ping or sweep is older than the presence timeout. The member given as `except` is never removed. */
+  /** Removes every member whose last ping or message is older than the presence timeout. The member given as `except` is never removed. */
   #removeExpired(nowMs: number, except: Member | undefined): void {
     for (const member of this.#members.all()) {
       if (member === except || this.#removed.has(member)) continue
-      const receivedAtMs = Math.max(this.#members.lastPingMs(member), member.sweptAtMs)
+      const receivedAtMs = Math.max(this.#members.lastPingMs(member), member.activeAtMs)
       if (nowMs - receivedAtMs <= this.#config.presenceTimeoutMs) continue
       this.#remove(member, 'vanished', { code: 'vanished' })
     }
@@ -333,7 +333,6 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       case 'passWanted':
         return this.#emit({ kind: 'renewPass', member: from })
       case 'sweep':
-        from.sweptAtMs = nowMs
         this.#emit({ kind: 'send', to: from, frame: encode(frame) })
         return this.#removeExpired(nowMs, from)
       default:
@@ -399,6 +398,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     const bytes = take(from.bytesPaidUntilMs, this.#config.bytes, length, nowMs)
     this.#emit({ kind: 'save', member: from })
     if (tokens.ok && bytes.ok) {
+      from.activeAtMs = nowMs
       from.tokensPaidUntilMs = tokens.paidUntilMs
       from.bytesPaidUntilMs = bytes.paidUntilMs
       return true

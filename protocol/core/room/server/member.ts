@@ -11,8 +11,8 @@ import { DEPARTED_BYTES, type Departures } from '../departures.ts'
 export interface Member extends RosterMember {
   /** When the member's current socket joined. */
   joinedAtMs: number
-  /** When the member last sent a sweep, which counts as a ping. */
-  sweptAtMs: number
+  /** When the member last sent a message. That counts as a ping, because on a slow uplink its pings wait behind its messages. */
+  activeAtMs: number
   metadata: Uint8Array
   /** Three token buckets: one for messages, one for bytes, and one for the refusals that we tolerate before removing the member. */
   tokensPaidUntilMs: number
@@ -33,7 +33,7 @@ export function newMember(entry: RosterMember, departures: Departures, nowMs: nu
     ...entry,
     ...departures,
     joinedAtMs: nowMs,
-    sweptAtMs: 0,
+    activeAtMs: 0,
     tokensPaidUntilMs: FULL,
     bytesPaidUntilMs: FULL,
     refusalsPaidUntilMs: FULL,
@@ -70,7 +70,7 @@ export function packMember(member: Member, last?: Uint8Array): Uint8Array {
   view.setFloat64(TIMES_AT + 16, member.bytesPaidUntilMs)
   view.setFloat64(TIMES_AT + 24, member.refusalsPaidUntilMs)
   view.setFloat64(TIMES_AT + 32, member.refusedUntilMs)
-  view.setFloat64(TIMES_AT + 40, member.sweptAtMs)
+  view.setFloat64(TIMES_AT + 40, member.activeAtMs)
   view.setUint32(DEPARTURES_AT, member.departures)
   record.set(member.departed, DEPARTURES_AT + 4)
   record.set(member.metadata, FIXED_BYTES)
@@ -90,7 +90,7 @@ export function unpackMember(record: Uint8Array): Member | undefined {
     bytesPaidUntilMs: view.getFloat64(TIMES_AT + 16),
     refusalsPaidUntilMs: view.getFloat64(TIMES_AT + 24),
     refusedUntilMs: view.getFloat64(TIMES_AT + 32),
-    sweptAtMs: view.getFloat64(TIMES_AT + 40),
+    activeAtMs: view.getFloat64(TIMES_AT + 40),
     departures: view.getUint32(DEPARTURES_AT),
     departed: record.slice(DEPARTURES_AT + 4, FIXED_BYTES),
     metadata: record.subarray(FIXED_BYTES),

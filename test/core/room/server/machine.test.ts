@@ -290,6 +290,16 @@ describe('a leave', () => {
     expect(alice.hears('sweep')).toHaveLength(1)
   })
 
+  it('by timeout is postponed by any message, because pings can be queued behind a long upload', () => {
+    const { room, alice, bob } = meeting()
+    bob.vanishes()
+    room.passes(PRESENCE_TIMEOUT_MS)
+    bob.says({ kind: 'relay', address: alice.address, payload: new Uint8Array(1) })
+    room.passes(PRESENCE_TIMEOUT_MS)
+    alice.sweeps()
+    expect(bob.isHere).toBe(true)
+  })
+
   it('is never caused by the member’s own sweep', () => {
     const { room, alice } = meeting()
     alice.vanishes()
