@@ -125,8 +125,9 @@ export class RosterPresence {
   /** Receives a member's entry in the roster. */
   receive(member: Endpoint, sealed: Uint8Array): void {
     if (sealed.length < SEALED_AT) return
-    this.#unread.set(member, { keyId: toBase64url(sealed.subarray(0, KEY_ID_BYTES)), sealed })
-    this.#read()
+    const entry = { keyId: toBase64url(sealed.subarray(0, KEY_ID_BYTES)), sealed }
+    this.#unread.set(member, entry)
+    this.#read([[member, entry]]) // Going through all unread entries each time would make a join take quadratic time.
   }
 
   /** Receives a member's certificate, or a request for ours, which consists of the type byte alone. */
@@ -152,9 +153,9 @@ export class RosterPresence {
   }
 
   /** Opens the entries for which we have both keys, and requests what is missing for the others. */
-  #read(): void {
+  #read(entries = [...this.#unread]): void {
     if (this.#isClosed || this.#pause !== undefined) return
-    for (const [member, { keyId, sealed }] of [...this.#unread]) {
+    for (const [member, { keyId, sealed }] of entries) {
       const key = this.#keys.get(keyId)
       const { verifyingKey, hasCertificate } = this.#authorOf(member)
       const isEmpty = sealed.length === SEALED_AT + SIZES.tag
