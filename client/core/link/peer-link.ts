@@ -499,8 +499,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
         this.#options.counts.receivedBytes += bytes.length
         this.#runner.dispatch({ kind: 'frame', path, bytes })
       },
-      pathUp: (path) => {
-        if (path === 'relay') this.#runner.dispatch({ kind: 'pathUp', path })
+      pathUp: (path, roundTripMs) => {
+        if (path === 'relay') this.#runner.dispatch({ kind: 'pathUp', path, roundTripMs })
         else if (this.#negotiation !== undefined)
           this.#runner.dispatch({ kind: 'pathUp', path, health: this.#negotiation.health })
         this.#sendEarly()

@@ -41,7 +41,7 @@ export interface SecureLinkOptions extends HandshakeOptions {
 export interface SecureLinkListener {
   frame(via: PathName, bytes: Uint8Array): void
   /** Called when frames can be sent over this path, which remains true until `pathDown` is called. */
-  pathUp(via: PathName): void
+  pathUp(via: PathName, roundTripMs?: number): void
   pathDown(via: PathName): void
   dropped(reason: DropReason | 'stale' | 'over-window'): void
 }
@@ -173,7 +173,7 @@ export class SecureLink {
         return state.receivedOn.clear()
       }
       case 'open':
-        return state && this.#open(state, effect.first)
+        return state && this.#open(state, effect.first, effect.roundTripMs)
       case 'detach':
         return state && this.#detach(state)
       case 'giveUp':
@@ -187,12 +187,12 @@ export class SecureLink {
     return [...this.#paths.values()].find((state) => state.id === id)
   }
 
-  #open(state: PathState, first: boolean): void {
+  #open(state: PathState, first: boolean, roundTripMs: number | undefined): void {
     if (state.open) return
     const { via } = state.path
     const isFirst = this.#openPath(via) === undefined
     state.open = true
-    if (isFirst) this.#listener.pathUp(via)
+    if (isFirst) this.#listener.pathUp(via, roundTripMs)
     if (first) this.#writer(state, 'control')?.sendEmpty()
   }
 

@@ -64,7 +64,8 @@ export type LinkInput =
   | { readonly kind: 'cancel'; readonly token: number }
   | { readonly kind: 'datagram'; readonly data: Uint8Array }
   | { readonly kind: 'frame'; readonly path: PathName; readonly bytes: Uint8Array }
-  | { readonly kind: 'pathUp'; readonly path: 'relay' }
+  /** `roundTripMs` was measured by the handshake, and sets the first timeout of the messages that have waited for it. */
+  | { readonly kind: 'pathUp'; readonly path: 'relay'; readonly roundTripMs?: number | undefined }
   /**
    * `health` monitors the direct path. The host creates it and passes it in, so that the monitoring code is downloaded only when a link
    * first gets a direct path.
@@ -247,8 +248,10 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       case 'frame':
         return this.#frame(input.path, input.bytes, nowMs)
       case 'pathUp':
-        if (input.path === 'relay') this.#relayUp = true
-        else {
+        if (input.path === 'relay') {
+          this.#relayUp = true
+          for (const lane of LANES) this.#sending[lane]?.measured(input.roundTripMs)
+        } else {
           this.#direct = input.health
           this.#direct.opened(nowMs)
         }

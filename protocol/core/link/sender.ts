@@ -165,9 +165,18 @@ export class SendingLane {
       if (!fragment.repeated) roundTrip = { ms: nowMs - fragment.sentAtMs, via: fragment.via }
       if (fragment.last) settled.push({ message: fragment.message, seq: fragment.seq, via: fragment.via })
     }
-    if (roundTrip !== undefined) this.#resendMs = resendTimeoutFor(roundTrip.ms)
+    this.measured(roundTrip?.ms)
     if (progress) this.#progressed(next, nowMs)
     return roundTrip === undefined ? { settled } : { settled, roundTrip }
+  }
+
+  /**
+   * The timeout is reduced only after a valid round-trip sample. If every acknowledgement reset it, a slow path would retransmit every
+   * fragment.
+   */
+  measured(roundTripMs: number | undefined): void {
+    if (roundTripMs !== undefined)
+      this.#resendMs = Math.min(RESEND_MAX_MS, Math.max(RESEND_MIN_MS, 2 * roundTripMs))
   }
 
   /** Returns the fragments to resend now, after a timeout or during loss recovery. */
@@ -301,12 +310,4 @@ export class SendingLane {
   #frame({ seq, first, last, bytes }: Fragment, epoch: number): LinkDataFrame {
     return { kind: 'linkData', epoch, lane: this.lane, first, last, seq, base: this.base, fragment: bytes }
   }
-}
-
-/**
- * The timeout is reduced only after a valid round-trip sample. If every acknowledgement reset it, a slow path would retransmit every
- * fragment.
- */
-function resendTimeoutFor(roundTripMs: number): number {
-  return Math.min(RESEND_MAX_MS, Math.max(RESEND_MIN_MS, 2 * roundTripMs))
 }

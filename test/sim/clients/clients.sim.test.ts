@@ -1,6 +1,7 @@
 // A short run of the whole-client simulation. For a long run, use `npm run test:long -- core --clients 100000`.
 
 import { expect, it } from 'vitest'
+import { sendFirstMessage } from './crowded-room.ts'
 import { failingSeeds, playClients } from './schedules.ts'
 
 async function violationsOf(seeds: readonly number[]): Promise<string[]> {
@@ -29,6 +30,16 @@ it('upholds the delivery guarantees in the schedules that failed in the past', {
   tags: ['slow'],
 }, async () => {
   expect(await violationsOf(failingSeeds())).toEqual([])
+})
+
+it('delivers a first message to a large room over a slow uplink without repeating the handshakes', {
+  tags: ['slow'],
+}, async () => {
+  const members = 40
+  const { uploadedBytes, ...result } = await sendFirstMessage({ members, megabitsPerSecond: 0.2 })
+  expect(result).toMatchObject({ received: members, errors: [] })
+  // Each member needs about 7,000 bytes, and repeating even the smallest handshake message would add 1,259.
+  expect(uploadedBytes / members).toBeLessThan(8_000)
 })
 
 it('produces the same schedule for the same seed, regardless of earlier runs', async () => {

@@ -38,15 +38,12 @@ export async function sendFirstMessage({ members, megabitsPerSecond }: CrowdedRo
   const pages = Array.from({ length: members }, (_, at) => new Page(`c${at}`, stage, edge))
   const sender = new Page('sender', stage, edge)
   const rooms = new Map<Page, Room>()
-  let uninformed = new Set<Page>()
   let sentAtMs = 0
   for (const page of [...pages, sender]) {
     page.after(0, async () => {
       const room = await (await product.connect('https://edge.test', { relayOnly: true })).join('main')
       rooms.set(page, room)
-      room.on('missed', () => uninformed.delete(page))
       room.channel('chat').on('message', () => {
-        uninformed.delete(page)
         result.received++
         result.lastAfterMs = world.nowMs - sentAtMs
       })
@@ -58,16 +55,15 @@ export async function sendFirstMessage({ members, megabitsPerSecond }: CrowdedRo
   sender.uplink.bytesPerSecond = (megabitsPerSecond * 1e6) / 8
   sender.downlink.bytesPerSecond = 4 * sender.uplink.bytesPerSecond
   sender.uplink.totalBytes = 0
-  uninformed = new Set(pages)
   sentAtMs = world.nowMs
   sender.after(0, () => rooms.get(sender)?.channel('chat').send('Hello').catch(failed))
   while (result.received < members && world.nowMs < sentAtMs + DELIVERY_MS_MAX)
     await world.runsWithPromises(1_000)
   await world.runsWithPromises(SETTLE_MS)
-  return { ...result, uninformed: uninformed.size, uploadedBytes: sender.uplink.totalBytes }
+  return { ...result, uploadedBytes: sender.uplink.totalBytes }
 }
 
-/** Fails if a member neither receives the message nor is told that it missed something. Decision 71 explains the results. */
+/** Fails if a member does not receive the message. Decision 71 explains the results. */
 export const firstMessage: LongRun = {
   size: 100,
   async run(members, { print }) {
@@ -76,10 +72,8 @@ export const firstMessage: LongRun = {
       const { errors, ...result } = await sendFirstMessage({ members, megabitsPerSecond })
       print(`${megabitsPerSecond} Mbit/s: ${JSON.stringify(result)}`)
       faults.push(...errors)
-      if (result.uninformed > 0)
-        faults.push(
-          `at ${megabitsPerSecond} Mbit/s, ${result.uninformed} members lost the message without being told`,
-        )
+      if (result.received < members)
+        faults.push(`at ${megabitsPerSecond} Mbit/s, only ${result.received} members received the message`)
     }
     return { faults, counts: { members } }
   },

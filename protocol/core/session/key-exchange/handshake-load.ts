@@ -28,7 +28,9 @@ export class HandshakeLoad {
 
   /** True if the answer to a message could still be queued behind a handshake with every member. It is never true in a small room. */
   mayBeQueued(sentAtMs: number, nowMs: number): boolean {
-    return nowMs - sentAtMs < Math.min(2 * STEP_MS * (this.#roster.present - SMALL_ROOM_PEERS_MAX), QUEUED_MAX_MS)
+    return (
+      nowMs - sentAtMs < Math.min(2 * STEP_MS * (this.#roster.present - SMALL_ROOM_PEERS_MAX), QUEUED_MAX_MS)
+    )
   }
 
   /** True if a message, or the answer to it, is probably queued behind our own handshakes. */

@@ -76,7 +76,12 @@ export type KeyExchangeInput =
   /** The host has something to send to the peer. */
   | { readonly kind: 'wanted' }
   /** The host numbers the paths, and never reuses a number. All paths through one room share a `load`. */
-  | { readonly kind: 'pathUp'; readonly path: number; readonly via: PathName; readonly load?: HandshakeLoad | undefined }
+  | {
+      readonly kind: 'pathUp'
+      readonly path: number
+      readonly via: PathName
+      readonly load?: HandshakeLoad | undefined
+    }
   | { readonly kind: 'pathDown'; readonly path: number }
   | {
       readonly kind: 'message'
@@ -111,7 +116,13 @@ export type KeyExchangeEffect =
   /** From now on, records on this path belong to this session and use this path number. */
   | { readonly kind: 'attach'; readonly session: number; readonly path: number; readonly number: number }
   /** Records may now be sent on this path. If `first` is set, send a record immediately so that the peer can open its side too. */
-  | { readonly kind: 'open'; readonly path: number; readonly first: boolean }
+  | {
+      readonly kind: 'open'
+      readonly path: number
+      readonly first: boolean
+      /** How long the peer took to answer, if a handshake in a large room has opened this path. */
+      readonly roundTripMs?: number | undefined
+    }
   | { readonly kind: 'detach'; readonly path: number }
   /** The path is unusable. If it is a direct connection, it must be set up again. */
   | { readonly kind: 'giveUp'; readonly path: number }
@@ -211,7 +222,7 @@ class PathKeys {
   }
 
   /** Moves all paths to a new session. */
-  adopt(session: SessionState): void {
+  adopt(session: SessionState, roundTripMs: number | undefined): void {
     // Joins that are still being verified belong to the old session. Their path numbers must not be used in the new
     // one.
     for (const task of this.#accepting.keys()) this.#owner.emit({ kind: 'end', task })
@@ -223,12 +234,12 @@ class PathKeys {
     const path = this.#paths.get(session.path)
     if (path === undefined) return
     this.#attach(path, session, 0)
-    this.open(path, session.role === 'initiator')
+    this.open(path, session.role === 'initiator', roundTripMs)
   }
 
-  open(path: PathState, first: boolean): void {
+  open(path: PathState, first: boolean, roundTripMs?: number): void {
     path.open = true
-    this.#owner.emit({ kind: 'open', path: path.id, first })
+    this.#owner.emit({ kind: 'open', path: path.id, first, roundTripMs })
   }
 
   detach(path: PathState): void {
@@ -385,7 +396,9 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   /** The peer's handshakes, by path. A peer that joins several rooms sends an M1 with each join, but continues only one of them. */
   readonly #answers = new Map<number, Answer>()
   /** The handshake that produced the session. We keep it so that we can resend M3, until we know that the peer has received it. */
-  #finished: { readonly task: number; readonly path: number; readonly reply: Uint8Array | undefined } | undefined
+  #finished:
+    | { readonly task: number; readonly path: number; readonly reply: Uint8Array | undefined }
+    | undefined
   #isWanted = false
   /** True if the session must be replaced. */
   #isStale = false
@@ -603,14 +616,15 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     }
   }
 
-  #adopt({ task: id, path }: Dial, role: Role, nowMs: number): void {
+  #adopt({ task: id, path, sinceMs = 0 }: Dial, role: Role, nowMs: number): void {
     if (this.#session !== undefined) this.#emit({ kind: 'retire', session: this.#session.id })
     this.#endDial()
     this.#session = { id, role, path, sinceMs: nowMs }
     this.#isWanted = false
     this.#isStale = false
-    this.#paths.get(path)?.load?.advanced(nowMs)
-    this.#paths.adopt(this.#session)
+    const load = this.#paths.get(path)?.load
+    load?.advanced(nowMs)
+    this.#paths.adopt(this.#session, load?.mayBeQueued(sinceMs, nowMs) ? nowMs - sinceMs : undefined)
   }
 
   #wake(nowMs: number): void {
@@ -619,7 +633,8 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       if (!isDue(answer, nowMs)) continue
       const { message, tries, sinceMs = nowMs } = answer
       // The initiator repeats M1 or M3 if one of them goes unanswered, and it knows better than we do whether it is overloaded.
-      if (this.#paths.get(answer.path)?.load?.mayBeQueued(sinceMs, nowMs)) answer.dueAtMs = nowMs + HANDSHAKE_RESEND_MS
+      if (this.#paths.get(answer.path)?.load?.mayBeQueued(sinceMs, nowMs))
+        answer.dueAtMs = nowMs + HANDSHAKE_RESEND_MS
       else if (message === undefined || tries > CROSSED_DIAL_TRIES) this.#endAnswer(answer.path)
       else this.#paths.send(answer, answer.path, message, nowMs)
     }

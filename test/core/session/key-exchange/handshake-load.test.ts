@@ -1,0 +1,68 @@
+// Tests that handshakes in a large room wait for messages that may be queued, and still recover from messages that are lost.
+
+import { expect, it } from 'vitest'
+import { HandshakeLoad } from '../../../../protocol/core/session/key-exchange/handshake-load.ts'
+import { Script } from './machine-driver.ts'
+
+function inRoom(present: number) {
+  const script = new Script()
+  const load = new HandshakeLoad({ present })
+  script.give({ kind: 'pathUp', path: 1, via: 'relay', load })
+  const dial = () => {
+    script.wants()
+    script.says(1, 'm1')
+  }
+  /** Lets time pass while our other handshakes keep advancing. */
+  const busyFor = (seconds: number) =>
+    Array.from({ length: seconds }).flatMap(() => {
+      for (let step = 0; step < 20; step++) load.advanced(script.nowMs)
+      return script.after(1_000)
+    })
+  return { script, dial, busyFor }
+}
+
+it('repeats the M1 of a single handshake as quickly as in a small room', () => {
+  const { script, dial } = inRoom(1_000)
+  dial()
+  expect(script.after(3_000)).toEqual(['1: say m1 on 1', '3: say m1 on 1'])
+})
+
+it('repeats M1 only once our other handshakes have stopped advancing', () => {
+  const { script, dial, busyFor } = inRoom(1_000)
+  dial()
+  expect(busyFor(20)).toEqual([])
+  expect(script.after(5_000)).toEqual(['4: say m1 on 1'])
+})
+
+it.each([
+  [9, 1],
+  [50, 20],
+  [1_000, 60],
+])('with %i members, repeats M1 after %i s even if we stay busy', (members, seconds) => {
+  const { dial, busyFor } = inRoom(members)
+  dial()
+  expect(busyFor(seconds - 1)).toEqual([])
+  expect(busyFor(1)).toEqual(['1: say m1 on 1'])
+})
+
+it('waits for a slow initiator, but answers a repeated M1 and eventually gives up', () => {
+  const { script } = inRoom(100)
+  script.hears(1, 'm1')
+  script.says(1, 'm2')
+  expect(script.after(40_000)).toEqual([])
+  script.hears(1, 'm1')
+  expect(script.says(1, 'm2')).toEqual(['say m2 on 1'])
+  expect(script.after(20_000)).toEqual(['5: say m2 on 1', '9: end 1'])
+})
+
+it('repeats M3 when a new session is unanswered, and starts over only once it cannot be queued', () => {
+  const { script, dial, busyFor } = inRoom(100)
+  dial()
+  script.established(1, 'initiator', 'm3')
+  busyFor(8)
+  expect(script.give({ kind: 'unanswered' })).toEqual([])
+  script.after(8_000)
+  expect(script.give({ kind: 'unanswered' })).toEqual(['say m3 on 1'])
+  script.after(30_000)
+  expect(script.give({ kind: 'unanswered' })).toEqual(['dial 2 on 1'])
+})
