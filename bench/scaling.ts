@@ -45,7 +45,7 @@ const STEP_MS_MAX = 120_000
 const IDLE_CPU_SHARE = 0.25
 const IDLE_CHECK_MS = 200
 /** Each client keeps about this much state for each other member (measured in December 2026), and the crowd holds all clients. */
-const BYTES_PER_PAIR = 15_000
+const BYTES_PER_PAIR = 11_000
 
 interface Crowd {
   /** Resolves to the time at which the last member received this text. */

@@ -294,7 +294,7 @@ describe('a leave', () => {
     const { room, alice, bob } = meeting()
     bob.vanishes()
     room.passes(PRESENCE_TIMEOUT_MS)
-    bob.says({ kind: 'relay', address: alice.address, payload: new Uint8Array(1) })
+    bob.sends({ kind: 'relay', address: alice.address, payload: new Uint8Array(1) })
     room.passes(PRESENCE_TIMEOUT_MS)
     alice.sweeps()
     expect(bob.isHere).toBe(true)
