@@ -51,6 +51,8 @@ interface CatalogueItem extends CatalogueNote {
 }
 
 interface Contents {
+  /** The documents that one of the identity's devices has reported as deleted. */
+  readonly deleted: ReadonlyMap<string, CatalogueItem>
   /** The documents that this identity has opened and is still a member of, by id. */
   readonly items: Map<string, CatalogueItem>
   readonly unopened: readonly ReceivedShare[]
@@ -143,7 +145,7 @@ function listOf({ items, unopened }: Contents): ListedDocument[] {
 export async function syncClosedDocuments(documents: OpenDocuments): Promise<void> {
   const { storage } = documents.host
   await withLock(storage, 'sync', async () => {
-    const { items } = await readCatalogue(documents, SYNC_TIMEOUT_MS)
+    const { items, deleted } = await readCatalogue(documents, SYNC_TIMEOUT_MS)
     const unsent = new Set((await storage.list(FOLDERS.pending)).map(([key]) => key.split('/')[1] ?? ''))
     const savesData = (globalThis.navigator as { connection?: { saveData?: boolean } })?.connection?.saveData
     const phases = syncPhases(items, Date.now()).slice(0, savesData ? -1 : undefined)
@@ -156,6 +158,8 @@ export async function syncClosedDocuments(documents: OpenDocuments): Promise<voi
       for (const [index, name] of batch.entries())
         if (hasChanges[index] || unsent.has(name)) await syncDocument(documents, name, items.get(name))
     }
+    for (const [name, item] of deleted)
+      if (unsent.has(name) && !documents.isOpen(name)) await syncDocument(documents, name, item)
   })
 }
 
@@ -209,13 +213,22 @@ class Catalogue {
       await storage.commit(new Map(notes.map(([key]) => [key, undefined])))
   }
 
-  /** Erases the documents whose deletion another device has seen, and resolves to the ids of all deleted documents. */
-  async #eraseDeleted(): Promise<Set<string>> {
+  /**
+   * Erases the documents whose deletion another device has reported, and resolves to the items of all such documents. A report is no
+   * proof, so a document that is open or has unsent edits is kept until the edge shows it the admin's entry.
+   */
+  async #eraseDeleted(): Promise<Map<string, CatalogueItem>> {
+    const documents = this.#documents
+    const { storage } = documents.host
     const items = [...this.replica.doc.getMap<CatalogueItem>('documents')]
-    const ids = items.flatMap(([id, { isRemoved, isDeleted }]) => (isRemoved && isDeleted ? id : []))
-    const erased = new Map(ids.length > 0 ? await this.#documents.host.storage.list(FOLDERS.deleted) : [])
-    for (const id of ids) if (!erased.has(FOLDERS.deleted + id)) await this.#documents.erase(id)
-    return new Set(ids)
+    const deleted = new Map(items.filter(([, { isRemoved, isDeleted }]) => isRemoved && isDeleted))
+    const erased = new Map(deleted.size > 0 ? await storage.list(FOLDERS.deleted) : [])
+    for (const id of deleted.keys()) {
+      if (erased.has(FOLDERS.deleted + id)) continue
+      const unsent = await storage.list(`${FOLDERS.pending}${id}/`)
+      if (unsent.length === 0 && !documents.isOpen(id)) await documents.erase(id)
+    }
+    return deleted
   }
 
   async read(document?: SyncedDocument): Promise<Contents> {
@@ -255,6 +268,7 @@ class Catalogue {
     }
     return {
       items,
+      deleted,
       unopened: [...unopened.values()],
       ownNames,
       isInherited: doc.getMap('flags').has('isInherited'),

@@ -4,6 +4,7 @@ import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import * as Y from 'yjs'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { syncClosedDocuments } from '../../client/documents/catalogue.ts'
+import { type DocumentUrl, parseUrl, urlAccess } from '../../client/documents/document-access.ts'
 import { listDocuments, openDocument, type Role, type SharedDocument } from '../../client/documents/index.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import { PeerSync } from '../../client/documents/peer-sync.ts'
@@ -128,6 +129,31 @@ it('a deletion reaches open and closed copies, shares and invitations, and frees
   await closes(await openDocument(tablet, 'board'), 'deleted')
   await shows(await openDocument(tablet, 'board'), 'new')
 })
+
+it.each([false, true])(
+  'unsent edits are erased only if the edge proves a deletion that the catalogue claims (deleted: %s)',
+  { tags: ['slow'] },
+  async (isDeleted) => {
+    const { bob, board, copy } = await share('write')
+    await copy.close()
+    const host = hostOf(bob, 'documents')
+    const documents = OpenDocuments.of(host)
+    const unlock = await host.storage.lock('sync')
+    const access = await urlAccess(host, parseUrl(board.url) as DocumentUrl)
+    const offline = await documents.load(access, { doc: new Y.Doc(), schema: 0 })
+    body(offline).insert(0, 'my ')
+    await offline.close()
+    if (isDeleted) await board.delete()
+    // Any device with Bob's key can write this to his catalogue, although he is no admin.
+    documents.note(access, { isRemoved: true, isDeleted: true })
+    await expect.poll(() => names(bob)).toEqual([])
+    expect(await rowsOf(bob, board)).not.toEqual([])
+    unlock()
+    await syncClosedDocuments(documents)
+    if (isDeleted) await expect.poll(() => rowsOf(bob, board)).toEqual([])
+    else await shows(board, 'my plan')
+  },
+)
 
 it("an invitation brings the document's name, and other URLs fail with their real cause", {
   tags: ['slow'],
