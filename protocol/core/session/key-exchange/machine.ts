@@ -22,6 +22,8 @@ import type { MessageType } from '../handshake/layout.ts'
 import type { Role } from '../handshake/session.ts'
 import type { HandshakeLoad } from './handshake-load.ts'
 
+/** In a large room the responder does not ask for a lost M3, so the initiator repeats it once if it is unconfirmed for this long. */
+const M3_REPEAT_MS = 10_000
 /** An unanswered handshake message is resent after this time, with exponential backoff up to the maximum. */
 const HANDSHAKE_RESEND_MS = 1_000
 const HANDSHAKE_RESEND_MAX_MS = 8_000
@@ -66,7 +68,12 @@ export type TaskResult =
   /** A reply to resend, because the peer repeated its own message. */
   | { readonly kind: 'repeat'; readonly bytes: Uint8Array }
   /** The handshake has succeeded. For the initiator, `reply` is M3. */
-  | { readonly kind: 'established'; readonly role: Role; readonly reply: Uint8Array | undefined }
+  | {
+      readonly kind: 'established'
+      readonly role: Role
+      readonly reply: Uint8Array | undefined
+      dueAtMs: number | undefined
+    }
   | { readonly kind: 'joined'; readonly number: number; readonly reply: Uint8Array | undefined }
   | { readonly kind: 'drop'; readonly reason: DropReason }
   /** The platform's cryptography failed, or all path numbers are used. */
@@ -419,7 +426,12 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   }
 
   get wakeAtMs(): number | undefined {
-    const times = [this.#dial?.dueAtMs, this.#strandedAtMs, ...this.#paths.wakesAtMs()]
+    const times = [
+      this.#dial?.dueAtMs,
+      this.#finished?.dueAtMs,
+      this.#strandedAtMs,
+      ...this.#paths.wakesAtMs(),
+    ]
     for (const { dueAtMs } of this.#answers.values()) times.push(dueAtMs)
     if (this.#paths.relay !== undefined && !this.#isStale) times.push(this.#expiresAtMs)
     const due = times.filter((time) => time !== undefined)
@@ -463,14 +475,18 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     }
   }
 
+  /** Sends M3 again if the peer may lack it, or postpones that while our other handshakes are advancing. */
+  #repeatM3(nowMs: number): void {
+    const finished = this.#finished
+    if (finished === undefined) return
+    const isQueued = this.#paths.get(finished.path)?.load?.isQueuedHere(this.#session?.sinceMs ?? 0, nowMs)
+    finished.dueAtMs = isQueued ? nowMs + M3_REPEAT_MS : undefined
+    if (finished.reply && !isQueued) this.#transmit(finished.path, finished.reply)
+  }
+
   #unanswered({ path, sinceMs }: SessionState, nowMs: number): void {
-    const load = this.#paths.get(path)?.load
-    if (load?.mayBeQueued(sinceMs, nowMs)) {
-      // A new handshake would wait in the same queue. If our M3 was lost instead, the peer is still waiting for it.
-      const finished = this.#finished
-      if (finished?.reply && !load.isQueuedHere(sinceMs, nowMs)) this.#transmit(finished.path, finished.reply)
-      return
-    }
+    // A new handshake would wait in the same queue. If our M3 was lost instead, the peer is still waiting for it.
+    if (this.#paths.get(path)?.load?.mayBeQueued(sinceMs, nowMs)) return this.#repeatM3(nowMs)
     // Until a record of our last handshake has arrived, the peer may really lack its keys.
     if (nowMs < this.#renewableAtMs && !this.#finished) return
     this.#renewableAtMs = nowMs + RENEWAL_PAUSE_MS
@@ -590,7 +606,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
         // while the loser keeps answering.
         if (this.#config.wins) this.#endAnswers()
         this.#endFinished()
-        this.#finished = { task: dial.task, path: dial.path, reply: result.reply }
+        this.#finished = { task: dial.task, path: dial.path, reply: result.reply, dueAtMs: undefined }
         return this.#adopt(dial, result.role, nowMs)
       case 'impossible':
         this.#endDial()
@@ -624,11 +640,14 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     this.#isStale = false
     const load = this.#paths.get(path)?.load
     load?.advanced(nowMs)
+    if (this.#finished?.task === id && load?.mayBeQueued(nowMs, nowMs + M3_REPEAT_MS))
+      this.#finished.dueAtMs = nowMs + M3_REPEAT_MS
     this.#paths.adopt(this.#session, load?.mayBeQueued(sinceMs, nowMs) ? nowMs - sinceMs : undefined)
   }
 
   #wake(nowMs: number): void {
     if (isDue(this.#dial, nowMs)) this.#dialAgain(this.#dial, nowMs)
+    if (nowMs >= (this.#finished?.dueAtMs ?? Number.POSITIVE_INFINITY)) this.#repeatM3(nowMs)
     for (const answer of this.#answers.values()) {
       if (!isDue(answer, nowMs)) continue
       const { message, tries, sinceMs = nowMs } = answer

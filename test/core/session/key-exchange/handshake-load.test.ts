@@ -66,3 +66,11 @@ it('repeats M3 when a new session is unanswered, and starts over only once it ca
   script.after(30_000)
   expect(script.give({ kind: 'unanswered' })).toEqual(['dial 2 on 1'])
 })
+
+it('repeats an unconfirmed M3 once, even if the link sends nothing that could go unanswered', () => {
+  const { script, dial, busyFor } = inRoom(200)
+  dial()
+  script.established(1, 'initiator', 'm3')
+  expect(busyFor(12)).toEqual([])
+  expect(script.after(60_000)).toEqual(['8: say m3 on 1'])
+})
