@@ -143,7 +143,8 @@ export class Roster {
     if (member === undefined) return []
     this.#vacate(member)
     member.attendance = 'absent'
-    member.graceUntilMs = untilMs
+    // A direct link may have outlived the socket, in which case the grace period began only when that link went down.
+    member.graceUntilMs = Math.max(member.graceUntilMs, untilMs)
     return [{ kind: 'reachChanged', member }]
   }
 

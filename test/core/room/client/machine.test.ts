@@ -307,6 +307,15 @@ describe('the roster', () => {
     expect(scene.after(1).here.size).toBe(0)
   })
 
+  it('keeps the grace period that began when a direct link went down, if the room reports the member as silent later', () => {
+    const connectionId = toBase64url(member(1).session)
+    const scene = joined(1).give({ kind: 'linked', connectionId, isLinked: true })
+    scene.give({ kind: 'linked', connectionId, isLinked: false }).after(5_000)
+    scene.says({ kind: 'left', address: member(1).address, reason: 'vanished' })
+    expect(scene.after(RECONNECT_GRACE_MS - 5_001).here.size).toBe(1)
+    expect(scene.after(1).here.size).toBe(0)
+  })
+
   it('removes a member at once if its access is revoked, even with a direct link', () => {
     const scene = joined(1).give({
       kind: 'linked',
