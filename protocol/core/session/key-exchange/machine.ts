@@ -68,12 +68,7 @@ export type TaskResult =
   /** A reply to resend, because the peer repeated its own message. */
   | { readonly kind: 'repeat'; readonly bytes: Uint8Array }
   /** The handshake has succeeded. For the initiator, `reply` is M3. */
-  | {
-      readonly kind: 'established'
-      readonly role: Role
-      readonly reply: Uint8Array | undefined
-      dueAtMs: number | undefined
-    }
+  | { readonly kind: 'established'; readonly role: Role; readonly reply: Uint8Array | undefined }
   | { readonly kind: 'joined'; readonly number: number; readonly reply: Uint8Array | undefined }
   | { readonly kind: 'drop'; readonly reason: DropReason }
   /** The platform's cryptography failed, or all path numbers are used. */
@@ -404,7 +399,12 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   readonly #answers = new Map<number, Answer>()
   /** The handshake that produced the session. We keep it so that we can resend M3, until we know that the peer has received it. */
   #finished:
-    | { readonly task: number; readonly path: number; readonly reply: Uint8Array | undefined }
+    | {
+        readonly task: number
+        readonly path: number
+        readonly reply: Uint8Array | undefined
+        dueAtMs: number | undefined
+      }
     | undefined
   #isWanted = false
   /** True if the session must be replaced. */
