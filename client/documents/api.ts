@@ -56,7 +56,7 @@ export interface SharedDocument extends Handle {
   readonly members: DocumentMembers
   /**
    * Deletes the document for all members, at the edge and on their devices, and closes its handles with the error `deleted`. Only admins
-   * can do this, so a password-protected document cannot be deleted.
+   * can do this, so a password-protected document cannot be deleted. The name of a deleted document cannot be used again.
    *
    * @throws {WaypostError} `not-allowed` unless this client is an admin whose token allows writing, or `timeout` without the edge.
    * @example

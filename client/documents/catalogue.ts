@@ -51,8 +51,8 @@ interface CatalogueItem extends CatalogueNote {
 }
 
 interface Contents {
-  /** The documents that one of the identity's devices has reported as deleted. */
-  readonly deleted: ReadonlyMap<string, CatalogueItem>
+  /** The ids of the documents that are reported as deleted, and of which this device has no copy. */
+  readonly deleted: ReadonlySet<string>
   /** The documents that this identity has opened and is still a member of, by id. */
   readonly items: Map<string, CatalogueItem>
   readonly unopened: readonly ReceivedShare[]
@@ -145,7 +145,7 @@ function listOf({ items, unopened }: Contents): ListedDocument[] {
 export async function syncClosedDocuments(documents: OpenDocuments): Promise<void> {
   const { storage } = documents.host
   await withLock(storage, 'sync', async () => {
-    const { items, deleted } = await readCatalogue(documents, SYNC_TIMEOUT_MS)
+    const { items } = await readCatalogue(documents, SYNC_TIMEOUT_MS)
     const unsent = new Set((await storage.list(FOLDERS.pending)).map(([key]) => key.split('/')[1] ?? ''))
     const savesData = (globalThis.navigator as { connection?: { saveData?: boolean } })?.connection?.saveData
     const phases = syncPhases(items, Date.now()).slice(0, savesData ? -1 : undefined)
@@ -158,8 +158,6 @@ export async function syncClosedDocuments(documents: OpenDocuments): Promise<voi
       for (const [index, name] of batch.entries())
         if (hasChanges[index] || unsent.has(name)) await syncDocument(documents, name, items.get(name))
     }
-    for (const [name, item] of deleted)
-      if (unsent.has(name) && !documents.isOpen(name)) await syncDocument(documents, name, item)
   })
 }
 
@@ -213,24 +211,6 @@ class Catalogue {
       await storage.commit(new Map(notes.map(([key]) => [key, undefined])))
   }
 
-  /**
-   * Erases the documents whose deletion another device has reported, and resolves to the items of all such documents. A report is no
-   * proof, so a document that is open or has unsent edits is kept until the edge shows it the admin's entry.
-   */
-  async #eraseDeleted(): Promise<Map<string, CatalogueItem>> {
-    const documents = this.#documents
-    const { storage } = documents.host
-    const items = [...this.replica.doc.getMap<CatalogueItem>('documents')]
-    const deleted = new Map(items.filter(([, { isRemoved, isDeleted }]) => isRemoved && isDeleted))
-    const erased = new Map(deleted.size > 0 ? await storage.list(FOLDERS.deleted) : [])
-    for (const id of deleted.keys()) {
-      if (erased.has(FOLDERS.deleted + id)) continue
-      const unsent = await storage.list(`${FOLDERS.pending}${id}/`)
-      if (unsent.length === 0 && !documents.isOpen(id)) await documents.erase(id)
-    }
-    return deleted
-  }
-
   async read(document?: SyncedDocument): Promise<Contents> {
     const { host } = this.#documents
     const { doc } = this.replica
@@ -238,9 +218,13 @@ class Catalogue {
     const shares = await this.inbox.read(document?.synced ?? false)
     // Origins have their own map, so that another device's concurrent note about the same document cannot overwrite them.
     const origins = doc.getMap<Omit<ReceivedShare, 'document' | 'atMs'>>('origins')
-    const items = new Map([...doc.getMap<CatalogueItem>('documents')].filter(([, item]) => !item.isRemoved))
-    const ownNames = new Map([...items].filter(([, item]) => isOwn(item)).map(([id, { name }]) => [id, name]))
-    const deleted = await this.#eraseDeleted()
+    const all = [...doc.getMap<CatalogueItem>('documents')]
+    // A copy stays listed and synced, whatever another device reports, until this device has verified the deletion and erased it.
+    const deleted = new Set<string>()
+    for (const [id, { isDeleted }] of all)
+      if (isDeleted && !(await this.#documents.hasCopy(id))) deleted.add(id)
+    const items = new Map(all.filter(([id, item]) => (item.isDeleted ? !deleted.has(id) : !item.isRemoved)))
+    const ownNames = new Map(all.filter(([, item]) => isOwn(item)).map(([id, { name }]) => [id, name]))
     const unopened = new Map<string, ReceivedShare>()
     for (const share of shares) {
       const { document: id, atMs, ...origin } = share

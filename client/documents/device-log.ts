@@ -66,7 +66,7 @@ export const FOLDERS = {
   cursor: 'cursor/',
   /** The members' user ids, which are shown until the directory has been asked again. */
   userIds: 'userIds/',
-  /** Marks a deleted document, whose name therefore leads to a new one. */
+  /** Marks a deleted document, so that opening its name does not create it again. */
   deleted: 'deleted/',
 } as const
 
@@ -100,6 +100,10 @@ export class DeviceLog {
   get base(): number {
     const [first] = this.rows
     return first === undefined || first.previous ? 0 : first.seq
+  }
+
+  get isFrozen(): boolean {
+    return this.#isFrozen
   }
 
   get isStored(): boolean {

@@ -8,7 +8,6 @@ import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { deriveDocumentKey, memberKeys, passwordSeed } from '../../protocol/documents/crypto/keys.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
 import { type FeatureHost, type Identity, loadFailed, subtleFor } from '../core/index.ts'
-import { FOLDERS } from './device-log.ts'
 import type { DocumentAccess } from './membership.ts'
 
 const MARK = '#waypost='
@@ -52,14 +51,6 @@ export async function privateAccess(host: FeatureHost, label: string): Promise<D
   const salt = label === 'catalogue' ? CATALOGUE_SALT : await host.secret(label)
   const id = await documentId(host.suite.hash, host.self.bytes, salt)
   return { ...(await urlAccess(host, { id })), creation: { salt, role: 'admin' } }
-}
-
-/** A deleted document's id is never used again. Its name leads to a successor, which every device derives in the same way. */
-export async function namedAccess(host: FeatureHost, name: string): Promise<DocumentAccess> {
-  let access = await privateAccess(host, `name ${name}`)
-  while (await host.storage.get(FOLDERS.deleted + toBase64url(access.id)))
-    access = await privateAccess(host, `after ${toBase64url(access.id)}`)
-  return access
 }
 
 export async function urlAccess(host: FeatureHost, { id, seed }: DocumentUrl): Promise<DocumentAccess> {

@@ -25,8 +25,7 @@ export function reportTo(
   users.set(doc, document)
   const report = () => {
     // Such a copy can save no more edits, so there is no reason to wait for `close()`.
-    if (document.problem === 'deleted' || document.problem === 'discarded')
-      return void resource.end(document.error)
+    if (document.isErased || document.problem === 'discarded') return void resource.end(document.error)
     const waiting = resource.state === 'connecting' ? 'connecting' : 'reconnecting'
     resource.setState(document.hasEnded ? 'closed' : document.synced ? 'connected' : waiting, document.error)
   }

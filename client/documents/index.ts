@@ -20,9 +20,10 @@ import {
 import type { DocumentMover } from '../users/index.ts'
 import type { DocumentEvents, DocumentOptions, ListedDocument, ListListener, SharedDocument } from './api.ts'
 import { FOLDERS, SUCCESSOR } from './device-log.ts'
-import { namedAccess, parseUrl, seedOfPassword, sharedAccess, urlAccess } from './document-access.ts'
+import { parseUrl, privateAccess, seedOfPassword, sharedAccess, urlAccess } from './document-access.ts'
 import { apiOf, type DocumentApi, reportTo } from './document-handle.ts'
 import { OpenDocuments } from './open-documents.ts'
+import { problemError } from './problems.ts'
 import { limitsOf, type SyncedDocument } from './synced-document.ts'
 
 export type {
@@ -122,19 +123,24 @@ export async function openDocument(
 type Settings = ReturnType<typeof checkArguments>
 
 async function findAccess(host: FeatureHost, nameOrUrl: string, { url, password }: Settings) {
-  await OpenDocuments.of(host).erased
+  const documents = OpenDocuments.of(host)
+  await documents.erased
   let seed = password === undefined ? undefined : await seedOfPassword(host, nameOrUrl, password)
   if (url !== undefined && url.seed === undefined)
     seed = await host.storage.get(FOLDERS.seed + toBase64url(url.id))
   if (seed) return { access: await sharedAccess(host, seed), seed }
   if (url) return { access: await urlAccess(host, url), seed }
-  const [access, isSuccessor] = await Promise.all([
-    namedAccess(host, nameOrUrl),
+  const [own, isSuccessor] = await Promise.all([
+    privateAccess(host, `name ${nameOrUrl}`),
     host.client.hasPredecessor() || host.storage.get(SUCCESSOR + host.self.id),
   ])
-  if (!isSuccessor) return { access, seed }
-  const { inheritedAccess } = await import('./replacement.ts').catch(loadFailed)
-  return { access: await inheritedAccess(OpenDocuments.of(host), nameOrUrl, access), seed }
+  const access = isSuccessor
+    ? await (await import('./replacement.ts').catch(loadFailed)).inheritedAccess(documents, nameOrUrl, own)
+    : own
+  const id = toBase64url(access.id)
+  if ((await host.storage.get(FOLDERS.deleted + id)) && !(await documents.hasCopy(id)))
+    throw problemError('deleted')
+  return { access, seed }
 }
 
 /** Loads a document from this device. The returned `note` function records it in the catalogue. */
@@ -160,7 +166,14 @@ async function load(
   const note = () => {
     const bytes = replica.device.rows.reduce((sum, { update }) => sum + update.length, 0)
     if (replica.membership.slot && !['removed', 'deleted', 'refused'].includes(replica.log.problem ?? ''))
-      documents.note(access, { ...item, bytes, isUnlisted: !listed, isRemoved: false, isUnopened: false })
+      documents.note(access, {
+        ...item,
+        bytes,
+        isUnlisted: !listed,
+        isRemoved: false,
+        isDeleted: false,
+        isUnopened: false,
+      })
   }
   return { access, replica, note, userIds }
 }

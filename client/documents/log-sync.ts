@@ -237,11 +237,6 @@ export class LogSync {
     for (const { reject } of this.rosterTasks) reject(new WaypostError('closed', 'this document is closed'))
   }
 
-  /** Stops syncing for good, because the document has been deleted. */
-  endAsDeleted(): void {
-    this.#pause('deleted', { error: problemError('deleted'), isPermanent: true })
-  }
-
   get #dueAtMs(): number {
     let dueAtMs = Number.POSITIVE_INFINITY
     for (const pending of this.#options.device.pending.values()) dueAtMs = Math.min(dueAtMs, pending.dueAtMs)
@@ -282,7 +277,7 @@ export class LogSync {
     if (page.version > roster.version) return connection.send(this.readFrame)
     if (!equalBytes(roster.hashAt(page.version), page.rosterHash)) throw this.#rosterFailure('unverified')
     membership.confirm(page.version)
-    if (roster.isDeleted) return this.endAsDeleted()
+    if (roster.isDeleted) return this.#pause('deleted', { error: problemError('deleted'), isPermanent: true })
     if (this.#isGuest) return this.#join(connection, page)
     const takeOver = await membership.takeOver()
     if (takeOver !== undefined) return this.#takeOver(connection, page, takeOver)

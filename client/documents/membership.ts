@@ -282,7 +282,7 @@ export class Membership {
     return this.#takePlace('replace', old, signer)
   }
 
-  /** Gives this client the role and the keys of an invitation or a former identity, whose slot ends. */
+  /** Builds the entry that replaces an invitation or a former identity with this client, which inherits its role and keys. */
   async #takePlace(kind: 'join' | 'replace', slot: RosterSlot, signer: MemberKeys) {
     const { roster, self, signatures } = this
     const keys = (await openEpochs(this.#suite, roster, slot, signer))[roster.epoch]

@@ -82,7 +82,7 @@ export interface CatalogueNote {
   readonly openedAtMs: number
   /** True once a device has learned that the identity is no longer a member. */
   readonly isRemoved?: boolean
-  /** Set together with `isRemoved`. It makes the identity's other devices erase their copies. */
+  /** True once a device has reported a deletion. That is no proof, so it only unlists the document on devices that have no copy. */
   readonly isDeleted?: boolean
   readonly sharedBy?: string
   /** True for a share that was moved to a new identity, until the user opens it. */
@@ -181,20 +181,33 @@ export class OpenDocuments {
     return isPersistent ? new BroadcastChannel(`waypost discards ${network} ${self.id} ${name}`) : undefined
   }
 
-  /** Erases this device's copy of a deleted document. After a failure, the next sync of the catalogue tries again. */
-  erase(name: string): Promise<unknown> {
-    const replicas = [...this.#open.values()].flatMap((each) => (each.name === name ? each.replica : []))
-    const frozen = replicas.map(({ device }) => device.freeze())
-    this.erased = Promise.all([this.erased, ...frozen])
+  async hasCopy(name: string): Promise<boolean> {
+    const { storage } = this.host
+    if (await storage.get(`${FOLDERS.roster}${name}/0`)) return true
+    return (await storage.list(`${FOLDERS.pending}${name}/`)).length > 0
+  }
+
+  /**
+   * Erases this device's copy of a document whose deletion the replica has verified. After a failure, the background sync tries again.
+   *
+   * Returns false, and erases nothing, if the copy consists only of unsent edits. They are not changes to the deleted content, but new
+   * work, typically from a new device that has opened the name. Only the application may give them up.
+   */
+  #erase(access: DocumentAccess, { id: name, device }: Replica, isRequested: boolean): boolean {
+    const keepsUnsent = device.rows.length === 0 && !isRequested
+    if (keepsUnsent && device.pending.size > 0) return false
+    // Another tab may have stored such edits, even if this replica has none.
+    const folders = [FOLDERS.log, FOLDERS.roster, ...(keepsUnsent ? [] : [FOLDERS.pending])]
+    this.erased = Promise.all([this.erased, device.freeze()])
       .then(async () => {
-        const changes = await this.#deletionsOf(name, [FOLDERS.pending, FOLDERS.log, FOLDERS.roster])
+        const changes = await this.#deletionsOf(name, folders)
         for (const folder of [FOLDERS.confirmed, FOLDERS.cursor, FOLDERS.userIds])
           changes.set(folder + name, undefined)
         await this.host.storage.commit(changes.set(FOLDERS.deleted + name, Uint8Array.of(1)))
+        this.note(access, { isDeleted: true })
       })
       .catch(this.host.reportFailure('erasing a deleted document'))
-    for (const { log } of replicas) if (log.problem !== 'deleted') log.endAsDeleted()
-    return this.erased
+    return true
   }
 
   async #deletionsOf(name: string, folders: string[]): Promise<Map<string, Uint8Array | undefined>> {
@@ -245,14 +258,15 @@ export class OpenDocuments {
       closed?.()
     })
     this.#open.set(document, opened)
-    let isRemoved = false
+    let isGone = false
     replica.onChange = () => {
       const { problem } = replica.log
-      const isDeleted = problem === 'deleted'
-      if (!isRemoved && (isDeleted || problem === 'removed')) {
-        isRemoved = true
-        this.note(access, { isRemoved, isDeleted })
-        if (isDeleted) void this.erase(opened.name)
+      // A device log that is already frozen means that the application has called `discardUnsent()`.
+      if (problem === 'deleted')
+        isGone ||= this.#erase(access, replica, document.isDeleting || replica.device.isFrozen)
+      if (problem === 'removed' && !isGone) {
+        isGone = true
+        this.note(access, { isRemoved: true, isDeleted: false })
       }
       opened.links?.joinRoomIfShared()
       document.report()

@@ -10,7 +10,7 @@ const PROBLEMS = {
     'Reload the application.',
   ],
   removed: ['this user is no longer a member of the document', 'Ask an admin for a new invitation.'],
-  deleted: ['an admin has deleted the document', 'Its name now opens a new document.'],
+  deleted: ['an admin has deleted the document', 'Its name cannot be used again, so choose another.'],
   discarded: [
     'this copy of the document contains discarded edits',
     'Open the document again, with a new Y.Doc if you pass your own.',

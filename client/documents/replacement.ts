@@ -27,7 +27,7 @@ const notSynced = (cause?: WaypostError) =>
 
 export async function moveAll(waypost: Waypost, next: OpenIdentity) {
   const documents = OpenDocuments.of(hostOf(waypost, 'documents'))
-  const { items, unopened, sync } = await readCatalogue(documents, STEP_TIMEOUT_MS)
+  const { items, deleted, unopened, sync } = await readCatalogue(documents, STEP_TIMEOUT_MS)
   // A thief may have taken the catalogue itself. We then go on with this device's copy.
   if (!sync?.synced && sync?.problem === undefined) throw notSynced()
   // Anyone can send the user a share, so shares are moved last, when they can no longer use up the quota that the other documents need.
@@ -49,6 +49,8 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
   const workers = Array.from({ length: PARALLEL_DOCUMENTS }, () => work().finally(() => queue.splice(0)))
   await Promise.allSettled(workers)
   await Promise.all(workers)
+  // The new identity is not a member of the deleted documents, so it must not inherit their names.
+  for (const name of deleted) documents.note({ id: idOf(name) }, { isRemoved: true, isDeleted: true })
   // Shares are addressed to the old identity, so they become items of the catalogue.
   for (const { document, atMs, ...origin } of unopened)
     if (!lost.has(document))

@@ -60,6 +60,8 @@ export class SyncedDocument {
   }
   /** Resolves to the name that invite URLs carry. */
   findName = async () => ''
+  /** True while `delete()` waits for the edge. */
+  isDeleting = false
   readonly #host: FeatureHost
   readonly #id: Uint8Array
   readonly #replica: Replica
@@ -98,13 +100,17 @@ export class SyncedDocument {
     return this.problem === 'removed' || this.problem === 'deleted'
   }
 
+  get isErased(): boolean {
+    return this.problem === 'deleted' && this.#replica.device.isFrozen
+  }
+
   get synced(): boolean {
     return this.#replica.log.isSynced
   }
 
   get saved(): SharedDocument['saved'] {
     const { device, isDamaged, hasDiverged } = this.#replica
-    if (this.#hasLateEdit || isDamaged || hasDiverged || this.problem === 'deleted') return 'memory'
+    if (this.#hasLateEdit || isDamaged || hasDiverged || this.isErased) return 'memory'
     if (device.pending.size === 0) return 'edge'
     return this.#host.isPersistent && device.isStored ? 'device' : 'memory'
   }
@@ -173,8 +179,10 @@ export class SyncedDocument {
 
   async delete(options?: CallOptions): Promise<void> {
     const { membership } = this.#replica
+    this.isDeleting = true
     // The edge confirms a deletion as it does for every member, which ends all changes with this error.
     await this.#change('delete', () => membership.delete(), options).catch((error) => {
+      this.isDeleting = false
       if (error.code !== 'deleted') throw error
     })
     const withdrawAll = async () => {

@@ -163,3 +163,15 @@ it('refuses the old secret, and lets a user who has lost it start afresh only ex
   const fresh = await openUser(edge.url, ada, 2, { version: 2, replace: { identity: true } })
   expect((await create(fresh, 'spec')).url).not.toBe(url)
 })
+
+it('frees the names of documents that were deleted before the replacement, but not after it', async () => {
+  const ada = newUser('ada')
+  const laptop = await openUser(edge.url, ada)
+  await (await create(laptop, 'before')).delete()
+  await create(laptop, 'after')
+  await replace(laptop)
+  const again = await openUser(edge.url, ada, 1, { version: 2 })
+  await shows(await create(again, 'before'), 'before')
+  await (await openDocument(again, 'after')).delete()
+  expect(await codeOf(openDocument(again, 'after'))).toBe('deleted')
+})

@@ -12,7 +12,7 @@ import type { Waypost } from '../../client/index.ts'
 import { codeOf } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
-import { newUser, openUser, type UserOptions } from '../support/users.ts'
+import { newUser, openUser, type UserOptions, withOutage } from '../support/users.ts'
 import { body, saved, shows, synced, text } from './helpers.ts'
 
 let edge: LocalEdge
@@ -30,6 +30,7 @@ const rowsOf = async (waypost: Waypost, { id }: SharedDocument) =>
   (await hostOf(waypost, 'documents').storage.list('')).filter(
     ([key]) => key.includes(id) && !/^(deleted|opened)/.test(key),
   )
+const syncClosed = (waypost: Waypost) => syncClosedDocuments(OpenDocuments.of(hostOf(waypost, 'documents')))
 
 async function share(role: Role) {
   const [adaId, bobId] = [newUser('ada'), newUser('bob')]
@@ -103,7 +104,7 @@ it('only an admin whose token may write can delete a document, and its only memb
   })
 })
 
-it('a deletion reaches open and closed copies, shares and invitations, and frees the name', {
+it('a deletion reaches open and closed copies, shares and invitations, and the name', {
   tags: ['slow'],
 }, async () => {
   const { adaId, ada, bob, board, copy } = await share('write')
@@ -115,19 +116,72 @@ it('a deletion reaches open and closed copies, shares and invitations, and frees
   await board.delete()
   for (const each of [board, copy]) await closes(each, 'deleted')
   expect([text(copy), copy.role, copy.members.list()]).toEqual(['my plan', undefined, []])
-  await syncClosedDocuments(OpenDocuments.of(hostOf(cy, 'documents')))
+  await syncClosed(cy)
   for (const each of [ada, bob, cy, dee]) await expect.poll(() => names(each)).toEqual([])
-  await syncClosedDocuments(OpenDocuments.of(hostOf(phone, 'documents')))
+  await syncClosed(phone)
   for (const each of [ada, bob, cy, phone]) await expect.poll(() => rowsOf(each, board)).toEqual([])
   expect(await codeOf(openDocument(bob, board.url))).toBe('deleted')
   expect(await codeOf(openDocument(await open(newUser('eve')), invitation))).toBe('deleted')
 
-  const next = await openDocument(ada, 'board')
-  body(next).insert(0, 'new')
-  await shows(await openDocument(phone, 'board'), 'new')
   const tablet = await open(adaId, 3)
   await closes(await openDocument(tablet, 'board'), 'deleted')
-  await shows(await openDocument(tablet, 'board'), 'new')
+  for (const each of [ada, phone, tablet]) expect(await codeOf(openDocument(each, 'board'))).toBe('deleted')
+})
+
+it('a new device keeps what it wrote under a deleted name until it discards it', {
+  tags: ['slow'],
+}, async () => {
+  const { adaId, board } = await share('write')
+  await board.delete()
+  await (await open(adaId, 2)).close()
+  const offline = await open(adaId, 2, withOutage)
+  body(await openDocument(offline, 'board')).insert(0, 'work')
+  await offline.close()
+
+  const phone = await open(adaId, 2)
+  await syncClosed(phone)
+  const first = await openDocument(phone, 'board')
+  expect(text(first)).toBe('work')
+  await closes(first, 'deleted')
+  body(first).insert(0, 'more ')
+  await saved(first, 'device')
+  await first.close()
+  expect(await names(phone)).toEqual(['board'])
+
+  const second = await openDocument(phone, board.url)
+  await closes(second, 'deleted')
+  expect(text(second)).toBe('more work')
+  await second.discardUnsent()
+  expect(await codeOf(openDocument(phone, 'board'))).toBe('deleted')
+  await expect.poll(() => names(phone)).toEqual([])
+  await expect.poll(() => rowsOf(phone, board)).toEqual([])
+})
+
+it('deleting a document that has never synced erases its unsent edits', async () => {
+  const ada = await open(newUser('ada'))
+  const draft = await openDocument(ada, 'draft')
+  body(draft).insert(0, 'secret')
+  await draft.delete()
+  await expect.poll(() => rowsOf(ada, draft)).toEqual([])
+})
+
+it("another device's report of a deletion does not unlist, erase or rename a copy", {
+  tags: ['slow'],
+}, async () => {
+  const { adaId, ada, board } = await share('write')
+  await board.close()
+  await syncClosed(ada)
+  const deceived = await open(adaId, 2)
+  await expect.poll(() => names(deceived)).toEqual(['board'])
+  const report = { isRemoved: true, isDeleted: true }
+  OpenDocuments.of(hostOf(deceived, 'documents')).note(parseUrl(board.url) as DocumentUrl, report)
+  await syncClosed(deceived)
+  await syncClosed(ada)
+  expect(await names(ada)).toEqual(['board'])
+  const again = await openDocument(ada, 'board')
+  expect([again.id, text(again)]).toEqual([board.id, 'plan'])
+  await syncClosed(ada)
+  await expect.poll(() => names(deceived)).toEqual(['board'])
 })
 
 it.each([false, true])(
@@ -146,7 +200,7 @@ it.each([false, true])(
     if (isDeleted) await board.delete()
     // Any device with Bob's key can write this to his catalogue, although he is no admin.
     documents.note(access, { isRemoved: true, isDeleted: true })
-    await expect.poll(() => names(bob)).toEqual([])
+    expect(await names(bob)).toEqual(['board'])
     expect(await rowsOf(bob, board)).not.toEqual([])
     unlock()
     await syncClosedDocuments(documents)
