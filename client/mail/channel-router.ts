@@ -72,6 +72,8 @@ export interface ReceivedMessage {
 
 /** The part of mail that loads on demand. */
 export interface MailHandler {
+  /** True if the peer had no mailbox when this tab last looked. */
+  lacksMailbox(peer: PeerId): boolean
   /** Number of undelivered messages that this client took over from other tabs or from earlier runs. */
   readonly inherited: number
   readonly users: UserLookups
@@ -267,7 +269,8 @@ class ChannelRouter implements MessageRouter {
     const timeout = Promise.withResolvers<never>()
     const alarm = setAlarm(deadlineMs, () => {
       const cause = this.#host.edge.problem
-      const why = cause ? ` (${cause.message})` : ''
+      const reason = this.#mail?.lacksMailbox(recipient()) ? 'the peer has no mailbox yet' : cause?.message
+      const why = reason ? ` (${reason})` : ''
       const problem = `neither the peer ${recipient()} nor its mailbox confirmed the message within ${timeoutMs} ms${why}`
       const hint = 'The client keeps trying, so do not send it again. A `receipt` event reports the outcome.'
       timeout.reject(Object.assign(new WaypostError('timeout', problem, { hint, cause }), { messageId: id }))

@@ -16,6 +16,8 @@ interface Lookup {
   readonly hasSeveral: Promise<boolean>
   /** The latest answer received so far, from this lookup or an earlier one. */
   knownAnswer: boolean | undefined
+  /** Whether the latest answer listed no devices. */
+  isEmpty: boolean
 }
 
 export class DeviceDirectory {
@@ -46,6 +48,10 @@ export class DeviceDirectory {
     return (this.#since(peer, 0) ?? this.#lookUp(peer)).knownAnswer
   }
 
+  lacksMailbox(peer: PeerId): boolean {
+    return this.#lookups.get(peer)?.isEmpty === true
+  }
+
   #since(peer: PeerId, sinceMs: number): Lookup | undefined {
     const known = this.#lookups.get(peer)
     if (known === undefined || known.requestedAtMs > wallClockMs()) return undefined // The clock may have been set back.
@@ -53,13 +59,14 @@ export class DeviceDirectory {
   }
 
   #lookUp(peer: PeerId): Lookup {
-    const { hasSeveral: before = false, knownAnswer } = this.#lookups.get(peer) ?? {}
+    const { hasSeveral: before = false, knownAnswer, isEmpty = false } = this.#lookups.get(peer) ?? {}
     const list = this.#fetch(peer)
     const hasSeveral = list.then(async (got) => {
       lookup.knownAnswer = got ? got.devices.length > 1 || got.isMailOnly === true : await before
+      lookup.isEmpty = got?.devices.length === 0 && !got.removal
       return lookup.knownAnswer
     })
-    const lookup: Lookup = { requestedAtMs: wallClockMs(), list, hasSeveral, knownAnswer }
+    const lookup: Lookup = { requestedAtMs: wallClockMs(), list, hasSeveral, knownAnswer, isEmpty }
 
     this.#lookups.set(peer, lookup)
     return lookup
