@@ -114,7 +114,7 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
    * Lets this client take the place of something that the user has lost. Pass it only after the user has agreed, and only once.
    *
    * After `identity-conflict`, `identity: true` makes this client's identity the user's, and the edge refuses the previous one from then on.
-   * After `too-many-devices`, `device: true` removes the device that was seen least recently. `note` is reserved for `replaceIdentity()`.
+   * After `too-many-devices`, `device: true` removes the least recently seen device, preferring offline ones. `note` is reserved for `replaceIdentity()`.
    */
   readonly replace?: { readonly identity?: boolean; readonly device?: boolean; readonly note?: Uint8Array }
   /** Sends everything through the relay, so that peers do not learn this device's IP address. Default: false. */

@@ -261,7 +261,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     if (this.#verifying >= VERIFYING_MAX) return { outcome: refused('rate-limited', BUSY_RETRY_MS) }
     const { priority, ttlS, envelope } = request
     // Messages of low priority, such as receipts, do not wake the owner.
-    const pushRows = priority !== 'low' && this.#isOwnerOffline ? this.#pusher.rowsPerPush : 0
+    const pushRows = priority !== 'low' && this.isOwnerOffline() ? this.#pusher.rowsPerPush : 0
     const cost = envelopeCost(envelope.length, ttlS * 1_000, pushRows)
     this.#verifying++
     const proven = await this.#proofs
@@ -290,7 +290,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       this.#reporter.changed(payer)
     }
     if (!outcome.ok && quotaProblemOf(this.#storeError) !== undefined) throw this.#storeError
-    if (outcome.ok && !outcome.known && priority !== 'low' && this.#isOwnerOffline) this.#pusher.notify()
+    if (outcome.ok && !outcome.known && priority !== 'low' && this.isOwnerOffline()) this.#pusher.notify()
     return { outcome, id: proven.id, sender: proven.sender }
   }
 
@@ -329,6 +329,14 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   /** To senders, the mailbox of a replaced identity no longer exists. That makes them look the user up again. */
   opened(): boolean {
     return this.#owner.opened && this.ctx.storage.kv.get(REPLACED_KEY) === undefined
+  }
+
+  /**
+   * An owner whose socket has gone silent counts as offline. When a phone freezes a page, its socket stays open but stops pinging.
+   */
+  isOwnerOffline(): boolean {
+    const [socket] = this.sockets.all.keys()
+    return socket === undefined || this.sockets.isSilent(socket, Date.now())
   }
 
   draw(request: PrekeyDraw) {
@@ -430,14 +438,6 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     if (this.sockets.all.size > 0) return
     this.#expiry.noteOwnerSeen(this.#budget, payer)
     if (this.#loadedMachine !== undefined) this.#receive({ kind: 'ownerLeft' })
-  }
-
-  /**
-   * An owner whose socket has gone silent counts as offline. When a phone freezes a page, its socket stays open but stops pinging.
-   */
-  get #isOwnerOffline(): boolean {
-    const [socket] = this.sockets.all.keys()
-    return socket === undefined || this.sockets.isSilent(socket, Date.now())
   }
 
   async #renewPass(socket: WebSocket): Promise<void> {

@@ -129,12 +129,25 @@ it('needs a fresh token for a new device, but not for a listed one', async () =>
 
 it('refuses a fifth device, unless it asks to replace the one seen least recently', async () => {
   const adaId = newUser('ada')
-  const closed = closing(await openUser(edge.url, adaId, 1))
-  for (const device of [2, 3, 4]) await (await openUser(edge.url, adaId, device)).close()
+  const closed = closing(await withMailbox(adaId, 1))
+  for (const device of [2, 3, 4]) await withMailbox(adaId, device)
   expect(await codeOf(openUser(edge.url, adaId, 5))).toBe('too-many-devices')
   const fifth = await openUser(edge.url, adaId, 5, { replace: { device: true } })
   expect((await closed)?.code).toBe('device-removed')
   expect((await listDevices(fifth)).map(({ isCurrent }) => isCurrent)).toEqual([true, false, false, false])
+})
+
+it('replaces a device that is offline rather than an older one that is connected', async () => {
+  const adaId = newUser('ada')
+  const first = await withMailbox(adaId, 1)
+  const token = await createToken(TOKEN_SECRET, { userId: adaId })
+  const offline = [randomId(), randomId(), randomId()]
+  for (const device of offline)
+    await send(first.id, token, 'PUT', 'users/me', { device, replaces: [], replacesDevice: false })
+  const kept = [await deviceOf(first), ...offline.slice(1)]
+  const fifth = await openUser(edge.url, adaId, 5, { replace: { device: true } })
+  const others = (await listDevices(fifth)).filter(({ isCurrent }) => !isCurrent)
+  expect(others.map(({ id }) => id).sort()).toEqual(kept.sort())
 })
 
 it('resolves when a device removes itself, and closes its client', async () => {

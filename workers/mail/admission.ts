@@ -40,6 +40,7 @@ export interface MailboxStub extends LeaseStub {
   deleteEnvelopes(ids: readonly Uint8Array[]): Promise<number | undefined>
   /** Stores a publication of prekeys, and returns how many one-time prekeys the mailbox now has. */
   publish(publication: Uint8Array, payer: Payer): Promise<number>
+  isOwnerOffline(): Promise<boolean>
   opened(): Promise<boolean>
   /** Returns undefined if the mailbox does not exist. */
   draw(request: PrekeyDraw): Promise<PrekeyDrawResult | undefined>

@@ -31,13 +31,21 @@ export async function registerDevice(c: EdgeContext): Promise<MailboxStub | Resp
   return typeof slot === 'string' ? refuse(c, ...refusalOf(slot)) : mailboxOf(c, slot).stub
 }
 
+/** The list records when each device connected, so one that has stayed connected can look like the oldest while it is in use. */
+async function deviceToReplace(c: EdgeContext, owner: PeerId): Promise<string> {
+  const all = await mailbox(c, owner).devices()
+  const isOffline = await Promise.all(all.map((_, slot) => mailbox(c, owner, slot).isOwnerOffline()))
+  const offline = all.filter((_, slot) => isOffline[slot])
+  return leastRecentlySeen(offline.length > 0 ? offline : all).id
+}
+
 export const devices: DeviceStore = {
   list: async (c, owner) => (await mailbox(c, owner).devices()).filter(({ isRemoved }) => !isRemoved),
   async add(c, owner, device, mayReplace) {
     const slot = await addDevice(c, owner, device)
     if (slot !== 'too-many-devices' || !mayReplace) return typeof slot === 'string' ? slot : undefined
     await revokeTokens(c)
-    await devices.remove(c, owner, leastRecentlySeen(await mailbox(c, owner).devices()).id, 'device-removed')
+    await devices.remove(c, owner, await deviceToReplace(c, owner), 'device-removed')
     return devices.add(c, owner, device, false)
   },
   async remove(c, owner, device, reason) {
