@@ -230,7 +230,9 @@ class ChannelRouter implements MessageRouter {
     const readdress = async (error: WaypostError) => {
       if (userId === undefined || error.code !== 'peer-unreachable') throw error
       const current = await this.#peerOf(message, nowMs() + DEFAULT_TIMEOUT_MS, true).catch(() => to)
-      if (current === to) throw error
+      const { code, hint, cause } = error
+      if (current === to)
+        throw new WaypostError(code, error.message.replace(to, `'${userId}'`), { hint, cause })
       to = current
       this.#progress.set(`${to} ${id}`, progress)
       return this.#send(to, this.#endpointOf(to, userId) !== undefined, message, userId)

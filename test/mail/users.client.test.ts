@@ -296,7 +296,7 @@ describe('when a user signs out', { tags: ['slow'] }, () => {
     for (const { waypost } of [bob, phone]) await waypost.signOut()
     await expect(ada.dm.send('refused', { to: bob.user })).rejects.toMatchObject({
       code: 'peer-unreachable',
-      message: expect.stringContaining('signed out'),
+      message: expect.stringContaining(`'${bob.user.userId}' have signed out`),
       hint: expect.stringContaining('keepForNextLogin'),
     })
     const texts = ['one', 'x'.repeat(300_000), 'three']
