@@ -42,6 +42,13 @@ app.post('/login', async (c) => {
   return c.json({ userId, chatPassword: c.env.CHAT_PASSWORD } satisfies Login)
 })
 
+// This also succeeds if the login has already ended, so that the page can repeat it.
+app.post('/logout', async (c) => {
+  await c.env.LOGINS.delete(await loginIdOf(getCookie(c, 'login') ?? ''))
+  deleteCookie(c, 'login')
+  return c.body(null, 204)
+})
+
 // All routes below need a login. Status 401 tells the client to stop, whereas it retries after other errors.
 app.use(async (c, next) => {
   const loginId = await loginIdOf(getCookie(c, 'login') ?? '')
@@ -68,12 +75,6 @@ app.get('/token', async (c) => {
 app.get('/identity-secret', async (c) =>
   c.text(await createIdentitySecret(c.env.IDENTITY_SECRET, { userId: c.var.userId })),
 )
-
-app.post('/logout', async (c) => {
-  await c.env.LOGINS.delete(c.var.loginId)
-  deleteCookie(c, 'login')
-  return c.body(null, 204)
-})
 
 // Ends the login of another device. Otherwise a removed device could get a new token and add itself again.
 app.delete('/logins/:id', async (c) => {

@@ -11,6 +11,9 @@ import { Workspace } from './workspace.tsx'
 // `npx waypost deploy` writes sw.js, with which the page starts without a network.
 if (import.meta.env.PROD) navigator.serviceWorker?.register('/sw.js')
 
+// When one tab signs in or out, the others follow.
+addEventListener('storage', ({ key }) => key === 'login' && location.reload())
+
 function App() {
   // The page remembers who is signed in, so that it can start offline. The server trusts only its cookie.
   const [login, setLogin] = useState<Login | null>(() => JSON.parse(localStorage.login ?? 'null'))
@@ -36,28 +39,32 @@ function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void })
     setReplacesDevice(replaces)
     retry()
   }
+  // The cookie is valid until the server ends the login, so the sign-in page must not appear before that.
+  const endLogin = () => api('POST', '/api/logout').then(onSignedOut)
   const [signOut, signingOut] = useAction(async (discardUnsent: boolean) => {
     await deleteData({ discardUnsent })
-    await api('POST', '/api/logout')
-    onSignedOut()
+    await endLogin()
   })
   const hasLoginEnded = error?.code === 'not-allowed'
   const isRemoved = error?.code === 'device-removed'
   const [signInAgain, signingIn] = useAction(async () => {
-    if (!isRemoved) return onSignedOut()
+    if (!isRemoved) return endLogin()
     // The edge never admits a removed device again. Without its data, this browser counts as a new device.
     await deleteData({ discardUnsent: true })
     // A device that was away during its removal hears of it only after the user has signed in again.
     if ((await fetch('/api/token')).ok) reconnect(false)
-    else onSignedOut()
+    else await endLogin()
   })
   if (waypost && !hasLoginEnded)
     return <Workspace waypost={waypost} login={login} signOut={signOut} signingOut={signingOut} />
   const isOver = (state === 'closed' || hasLoginEnded) && !signingOut.isPending
+  const isDataDeleted = error?.code === 'signed-out'
+  const outcome = isDataDeleted ? 'You are still signed in' : 'This device is disconnected'
+  const problem = signingIn.error ?? signingOut.error ?? (isDataDeleted ? undefined : error)
   return (
     <main className="welcome card stack">
-      <h1>{isOver ? 'You are signed out' : signingOut.isPending ? 'Signing out…' : 'Connecting…'}</h1>
-      {!signingOut.isPending && <Problem error={signingIn.error ?? signingOut.error ?? error} />}
+      <h1>{isOver ? outcome : signingOut.isPending ? 'Signing out…' : 'Connecting…'}</h1>
+      {!signingOut.isPending && <Problem error={problem} />}
       {isRemoved && (
         <p className="muted">Signing in again deletes any changes that this device has not sent.</p>
       )}
@@ -68,7 +75,7 @@ function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void })
       )}
       {isOver && (
         <button type="button" className="primary" disabled={signingIn.isPending} onClick={signInAgain}>
-          Sign in again
+          {isDataDeleted ? 'Finish signing out' : 'Sign in again'}
         </button>
       )}
     </main>

@@ -24,6 +24,7 @@ interface Device {
 
 let app: ExampleApp
 let browser: TestBrowser
+let cy: Page
 let server: Awaited<ReturnType<ExampleApp['dev']>>
 const devices: Device[] = []
 const pageErrors: Error[] = []
@@ -182,7 +183,7 @@ it("removes Bob's phone, which can then neither connect nor get a token", async 
   await button(bobLaptop, 'Remove').waitFor()
   await looksRight(bobLaptop, 'devices')
   await button(bobLaptop, 'Remove').click()
-  await shows(bobPhone, 'You are signed out')
+  await shows(bobPhone, 'This device is disconnected')
   await looksRight(bobPhone, 'removed-phone')
   await expect.poll(() => bobLaptop.page.getByRole('listitem').count()).toBe(1)
   expect(await bobPhone.page.evaluate(async () => (await fetch('/api/token')).status)).toBe(401)
@@ -210,7 +211,7 @@ it("signs Ada's phone out in all its tabs, and finds her data again at the next 
   await looksRight(adaPhone, 'menu-phone')
   await button(adaPhone, 'Sign out').click()
   await shows(adaPhone, 'Sign in to Workspace')
-  await shows(tab, 'You are signed out')
+  await shows(tab, 'Sign in to Workspace')
   await tab.page.close()
   await goTo(adaLaptop, 'Your devices')
   await shows(adaLaptop, 'This device')
@@ -276,11 +277,23 @@ it('tells a visitor of the dashboard that the edge is closed', async () => {
 
 it("lets Cy's fifth device replace an earlier one", async () => {
   for (let count = 0; count < 4; count++) await (await signIn('Cy', 1_200)).page.close()
-  const page = await browser.emptyPage()
-  await page.goto(server.url)
-  await page.getByRole('button', { name: 'Continue as Cy' }).click()
-  await page.getByRole('button', { name: 'Replace my least recently used device' }).click()
-  await page.getByRole('status').getByText('Online').waitFor()
+  cy = await browser.emptyPage()
+  cy.setDefaultTimeout(60_000)
+  await cy.goto(server.url)
+  await cy.getByRole('button', { name: 'Continue as Cy' }).click()
+  await cy.getByRole('button', { name: 'Replace my least recently used device' }).click()
+  await cy.getByRole('status').getByText('Online').waitFor()
+})
+
+it('says that Cy is still signed in until the server has ended the login', async () => {
+  await cy.route('**/api/logout', (route) => route.abort())
+  await cy.getByRole('button', { name: 'Sign out', exact: true }).click()
+  await cy.getByText('The server cannot be reached').waitFor()
+  expect(await cy.getByRole('heading').textContent()).toBe('You are still signed in')
+  await cy.unroute('**/api/logout')
+  await cy.getByRole('button', { name: 'Finish signing out' }).click()
+  await cy.getByText('Sign in to Workspace').waitFor()
+  expect(await cy.evaluate(async () => (await fetch('/api/token')).status)).toBe(401)
 })
 
 it('has thrown no error in any page', () => expect(pageErrors).toEqual([]))

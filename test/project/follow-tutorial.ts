@@ -121,8 +121,22 @@ async function asUsers(app: string, browser: Browser, listUrl: string): Promise<
   await see(bob, 'You: @ada See you tomorrow')
   await see(await open(ada.context(), listUrl), 'bob, to you only: See you tomorrow')
 
-  await bob.click('#logout')
-  await bob.locator('dialog[open]').waitFor()
+  const tabs = [bob, await open(bob.context(), listUrl)]
+  for (const tab of tabs) await see(tab, 'Buy milk')
+  await bob.route('**/api/logout', (route) => route.abort())
+  await Promise.all([bob.waitForRequest('**/api/logout'), bob.click('#logout')])
+  for (const tab of tabs) {
+    await see(tab, 'You are still logged in')
+    await tab.getByText('signed out').waitFor({ state: 'hidden' })
+  }
+  await bob.unroute('**/api/logout')
+  for (const tab of tabs) await seeLoggedOut(tab)
+}
+
+async function seeLoggedOut(page: Page): Promise<void> {
+  await page.locator('dialog[open]').waitFor()
+  const status = await page.evaluate(async () => (await fetch('/api/token')).status)
+  if (status !== 401) throw new Error(`the login form is shown, but /api/token answers ${status}`)
 }
 
 /** A user whose name is not a valid identity name logs in on five devices, and then returns to the one that had to make room. */
@@ -138,6 +152,7 @@ async function onFiveDevices(browser: Browser, listUrl: string): Promise<void> {
   }
   const fifth = await open(await browser.newContext(), listUrl)
   await Promise.all([fifth.waitForEvent('load'), logIn(fifth)]) // Playwright declines the question, which leads back to the form.
+  await seeLoggedOut(fifth)
   for (const page of [fifth, ...pages.slice(0, 1)]) {
     page.on('dialog', (dialog) => dialog.accept())
     if (page !== fifth) await page.goto(listUrl)

@@ -222,6 +222,30 @@ it('a Vue component waits for the login, follows a topic, and unsubscribes', { t
   await expect.poll(() => topic.size).toBe(1)
 })
 
+it('the Vue login accepts any user name, and recovers from a fifth device', { tags: ['slow'] }, async () => {
+  const secret = crypto.randomUUID()
+  const closed = await LocalEdge.start({ vars: { TOKEN_SECRET: secret } })
+  onTestFinished(() => closed.stop())
+  const script = `import { identities } from 'waypost'
+    import { connectAs } from './client'
+    Object.assign(globalThis, { connectAs, identities, edgeUrl: '${closed.url}' })`
+  const app = await serveRecipe('vue', script)
+  onTestFinished(app.close)
+  const page = await open(app.url)
+  await page.route('**/api/*', async (route) => {
+    const create = route.request().url().endsWith('token') ? createToken : createIdentitySecret
+    await route.fulfill({ body: await create(secret, { userId: 'Zoë Lee' }) })
+  })
+  const logIn = () => page.evaluate("connectAs('Zoë Lee').then(() => 'connected', (error) => error.code)")
+  for (let count = 0; count < 4; count++) {
+    expect(await logIn()).toBe('connected')
+    await page.evaluate("identities.forget(encodeURIComponent('Zoë Lee'))") // The edge still lists the device.
+  }
+  expect(await logIn()).toBe('too-many-devices') // Playwright declines the question.
+  page.on('dialog', (dialog) => dialog.accept())
+  expect(await logIn()).toBe('connected')
+})
+
 const MAIN = "import './main.ts'"
 const counts = (page: Page, clicks: number) => shows(page, 'button', `Clicks: ${clicks}`)
 
