@@ -86,15 +86,20 @@ it('deletes the mail of a removed device, and stores no more for it', async () =
   await phone.close()
   const dm = (await openUser(edge.url, newUser('bob'))).channel('dm')
   // A request that names no device reads the first slot, which was the phone's.
-  const stored = async () => {
+  const stored = async (query = key) => {
     const token = await createToken(TOKEN_SECRET, { userId: adaId })
-    return (await send(laptop.id, token, 'GET', `mailboxes/${laptop.id}/messages?${key}`)).messages.length
+    return (await send(laptop.id, token, 'GET', `mailboxes/${laptop.id}/messages?${query}`)).messages.length
   }
   await dm.send('before', { to: laptop.id })
-  await expect.poll(stored).toBe(1)
+  await expect.poll(() => stored()).toBe(1)
   await removeDevice(laptop, phoneId)
   await dm.send('after', { to: laptop.id })
-  expect(await stored()).toBe(0)
+  // The phone's key no longer opens that slot, so we read it as the next device to take it.
+  const nextKey = crypto.getRandomValues(new Uint8Array(32))
+  const device = peerIdText(new Uint8Array(await crypto.subtle.digest('SHA-256', nextKey)))
+  const token = await createToken(TOKEN_SECRET, { userId: adaId })
+  await send(laptop.id, token, 'PUT', 'users/me', { device, replaces: [], replacesDevice: false })
+  expect(await stored(`deviceKey=${toBase64url(nextKey)}`)).toBe(0)
 })
 
 it("does not let a removed device's token enrol, remove or replace anything, nor another user remove a device", async () => {
