@@ -90,7 +90,7 @@ function causePanel(): Panel {
   const tables = [
     ['failedRoutes', new Table('Failed routes', ['Failed routes', 'Count'])],
     ['failedClasses', new Table('Failed object classes', ['Failed object classes', 'Count'])],
-    ['refusals', new Table('Refusals', ['Refusals by the Worker and all rooms', 'Count'])],
+    ['refusals', new Table('Refusals', ['Refusals, whole edge', 'Count'])],
     ['clientErrors', new Table('Client errors', ['Client errors', 'Count'])],
   ] as const
   const show: Show = (metrics) => {

@@ -265,7 +265,8 @@ describe('the Automerge page', { tags: ['slow'] }, () => {
     const eve = await open(url)
     await shows(eve, 'p', 'connected', expect.stringContaining('Waiting'))
     proxy.refuse()
-    await ada.goto(url)
+    // The clock must not jump before the join has derived its key from the password, or the error would name that step.
+    await Promise.all([ada.waitForEvent('websocket'), ada.goto(url)])
     // Automerge delays saving, so the last clicks may not have been stored yet.
     await shows(ada, 'button', expect.stringMatching(/^Clicks: [123]$/))
     await ada.clock.fastForward(31_000)
