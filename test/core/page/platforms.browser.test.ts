@@ -56,6 +56,18 @@ it('a page on plain HTTP can send a file, and is told why it cannot use a room p
   )
 })
 
+it('a page requests its JavaScript cryptography without waiting for the code that the options of `connect()` need', async () => {
+  const page = await browser.page()
+  const requested: string[] = []
+  // These scripts never arrive.
+  await page.route(/waypost-.*\.js/, (route) => void requested.push(route.request().url()))
+  await page.evaluate((url) => {
+    Reflect.deleteProperty(SubtleCrypto.prototype, 'getPublicKey')
+    void sdk.connect(url, { iceServers: [], token: () => 'a token' })
+  }, edge.url)
+  await expect.poll(() => requested.join()).toContain('cryptography')
+})
+
 it('each call names the API that it needs and the browser lacks', { tags: ['slow'] }, async () => {
   const page = await browser.page()
   const connecting = `sdk.connect('${edge.url}')`
