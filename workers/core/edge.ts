@@ -105,7 +105,7 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
       return notifyFeatures({ request, response, env, context })
     },
   }
-  warmUp(worker, Object.keys(objects))
+  warmUp(worker, features)
   return worker
 }
 

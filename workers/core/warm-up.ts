@@ -7,7 +7,9 @@
 // The rehearsal takes the path of a real request, but has its own settings and network, and stand-ins for the objects. It skips the
 // application's `authorize` hook, and its counts are erased afterwards. Workers forbid I/O, timers and random numbers in global scope.
 
+import { env as deployedEnv } from 'cloudflare:workers'
 import { Context } from 'hono'
+import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.ts'
 import { PASS_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
 import { mintPass } from '../../protocol/core/admission/pass.ts'
 import { PASS_REQUEST_BYTES } from '../../protocol/core/admission/pass-issuer.ts'
@@ -18,9 +20,10 @@ import { joinSubprotocols } from '../../protocol/core/room/upgrade-headers.ts'
 import { SESSION_BYTES, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { issuePass } from './admission.ts'
 import { passCheck } from './admission-context.ts'
-import type { Edge, EdgeContext, Env } from './feature.ts'
+import { admitNewPeer, type Edge, type EdgeContext, type EdgeFeature, type Env } from './feature.ts'
 import { resetCounters } from './metrics/counters.ts'
 import { logFailure } from './metrics/log.ts'
+import { settingsIfValid } from './settings/settings.ts'
 
 interface Worker {
   fetch(request: Request, env: Env, context: ExecutionContext): Promise<Response>
@@ -38,16 +41,18 @@ const zeros = (length: number) => new Uint8Array(length)
 
 export const isRehearsal = (c: EdgeContext) => c.executionCtx === CONTEXT
 
-/** Starts the rehearsal, unless the isolate has already started. `bindings` names the Worker's Durable Object bindings. */
-export function warmUp(worker: Worker, bindings: readonly string[]): void {
+/** Starts the rehearsal, unless the isolate has already started. */
+export function warmUp(worker: Worker, features: readonly EdgeFeature[]): void {
   // Inside a request, a rehearsal would use up that request's CPU time and erase real counts. There is no API that tells us whether we
   // are in one, so we try an operation that Workers allow only there.
   const isInRequest = unlessThrown(() => crypto.randomUUID()) !== undefined
-  if (!isInRequest) rehearseJoin(worker, bindings).catch(logFailure('rehearsing a join at startup'))
+  if (!isInRequest)
+    rehearseJoin(worker, features).then(cacheSettings).catch(logFailure('rehearsing a join at startup'))
 }
 
 /** Rejects unless the join reaches the room. */
-async function rehearseJoin(worker: Worker, bindings: readonly string[]): Promise<void> {
+async function rehearseJoin(worker: Worker, features: readonly EdgeFeature[]): Promise<void> {
+  const bindings = features.flatMap(({ objects = {} }) => Object.keys(objects))
   const env = {
     ...SETTINGS,
     ...Object.fromEntries(bindings.map((name) => [name, OBJECTS])),
@@ -59,16 +64,25 @@ async function rehearseJoin(worker: Worker, bindings: readonly string[]): Promis
   const offered = joinSubprotocols(join, await mintPass(hash, ring.current, NAME, claims))
   const headers = { ...HEADERS, 'Sec-WebSocket-Protocol': offered.join() }
   const request = new Request(`http://localhost/v1/rooms/${NAME}?network=${NAME}`, { headers })
-  await rehearsePassRequest(new Context<Edge>(request, { env }))
+  await rehearsePassRequest(new Context<Edge>(request, { env }), features)
   const { status } = await worker.fetch(request, env, CONTEXT).finally(resetCounters)
   if (status !== 204) throw new Error(`the join did not reach its room, and ended with status ${status}`)
 }
 
 /** A new visitor also sends a pass request, in base64url. This one gets as far as the last check, which is that of its signature. */
-async function rehearsePassRequest(c: EdgeContext): Promise<void> {
-  c.set('features', [])
+async function rehearsePassRequest(c: EdgeContext, features: readonly EdgeFeature[]): Promise<void> {
+  c.set('features', features)
   c.set('network', NAME)
   const passRequest = fromBase64url(toBase64url(zeros(PASS_REQUEST_BYTES))) as Uint8Array
   passRequest.set(makeClientChallenge(Date.now(), zeros).bytes)
   await issuePass(c, passRequest)
+  await admitNewPeer(c)
+}
+
+/** Parses the deployment's real settings and derives its keys. If a setting is invalid, each request reports that. */
+async function cacheSettings(): Promise<void> {
+  const env = deployedEnv as Env
+  if (settingsIfValid(env) === undefined) return
+  admissionFingerprint(env)
+  await passCheck(env)
 }

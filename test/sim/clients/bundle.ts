@@ -23,7 +23,7 @@ const LAZY_IMPORT = /Promise\.resolve\(\)\.then\(\(\) => (\(init_\w+\(\), )?(\w+
 const REPLACED: readonly (readonly [RegExp, string])[] = [
   [
     /^cloudflare:workers$/,
-    'export class DurableObject { constructor(ctx, env) { this.ctx = ctx; this.env = env } }',
+    'export const env = {}; export class DurableObject { constructor(ctx, env) { this.ctx = ctx; this.env = env } }',
   ],
   [
     /\/webcrypto\.ts$/,
