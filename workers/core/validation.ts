@@ -3,7 +3,9 @@
 // Handlers build the names of Durable Objects from parameters. An unvalidated parameter could address a different object from the one that
 // the caller's token was checked for, so these checks are part of access control.
 
-import { readStream } from '../../protocol/core/base/read-stream.ts'
+import { type ByteStream, readStream } from '../../protocol/core/base/read-stream.ts'
+import { KIB } from '../../protocol/core/base/units.ts'
+import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { REQUEST_BYTES_MAX } from '../../protocol/core/edge/rate-limit/limits.ts'
 import type { EdgeContext, Route } from './feature.ts'
 import { refuse } from './refusal.ts'
@@ -63,7 +65,7 @@ export async function checkBody(c: EdgeContext, route: Route): Promise<Response 
   // Routes that do not declare status 415 accept any content type, so that browsers can call them without a preflight request.
   if (415 in errors && !types.includes(mediaTypeOf(c)))
     return refuse(c, 415, 'unsupported-media-type', `the Content-Type must be ${types.join(' or ')}`)
-  const bytes = await readStream(c.req.raw.body, bytesMax)
+  const bytes = await readStream(bodyOf(c.req.raw), bytesMax)
   if (bytes === undefined) return refuse(c, 413, 'too-large', `the body must have at most ${bytesMax} bytes`)
   c.set('bytes', bytes)
   const schema = body.content[JSON_TYPE]
@@ -75,6 +77,22 @@ export async function checkBody(c: EdgeContext, route: Route): Promise<Response 
   }
   const problem = problemOf(schema, c.get('body'), 'body')
   return problem === undefined ? undefined : refuse(c, 400, 'malformed', problem)
+}
+
+/** A request can make us allocate this much before it has sent any of its body. */
+const CHUNK_BYTES = 32 * KIB
+
+/** Returns the request's body. A long one is read in large chunks, because workerd's default reader makes a costly read for every few KiB. */
+function bodyOf({ body, headers }: Request): ByteStream | null {
+  const isLong = Number(headers.get('Content-Length')) > CHUNK_BYTES
+  // A stream that an application's own Worker has created may not support this kind of reader.
+  const reader = isLong ? unlessThrown(() => body?.getReader({ mode: 'byob' })) : undefined
+  if (reader === undefined) return body
+  const read = async () => {
+    const { value } = await reader.readAtLeast(CHUNK_BYTES, new Uint8Array(CHUNK_BYTES))
+    return value?.length ? { value } : {}
+  }
+  return { getReader: () => ({ read, cancel: () => reader.cancel() }) }
 }
 
 function problemOfParameter(schema: Schema, values: readonly string[], name: string): string | undefined {

@@ -3,7 +3,7 @@
 import { concat } from './bytes.ts'
 
 /** The part of `ReadableStream` that is needed here. protocol/ is compiled without the DOM's types. */
-interface ByteStream {
+export interface ByteStream {
   getReader(): {
     read(): Promise<{ readonly value?: Uint8Array | undefined }>
     cancel(): Promise<void>
