@@ -2,10 +2,10 @@
 
 import { type KeyRing, keyRing, type PassSecrets } from '../../protocol/core/admission/keys.ts'
 import { cachedHmacKeys, nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
-import { type Proven, senderSource, verifyProof } from '../../protocol/mail/crypto/put-proof.ts'
+import { senderSource, verifyProof } from '../../protocol/mail/crypto/put-proof.ts'
 import type { MailRefusal, PutRequest } from '../../protocol/mail/frames.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
-import type { AccessRules } from '../../protocol/mail/mailbox/types.ts'
+import type { AccessRules, Put } from '../../protocol/mail/mailbox/types.ts'
 import { subtle } from '../core/native-suite.ts'
 
 /**
@@ -25,17 +25,32 @@ export class ProofVerifier {
     this.#mailbox = mailbox
   }
 
-  /** `address` is the keyed hash of the sender's network address, or undefined if the edge does not apply limits per address. */
+  /**
+   * Verifies a batch in order, and returns the puts that have passed. It stops at a request that could not be decoded, at the first
+   * refusal, and after the first proof of work.
+   *
+   * @param address The keyed hash of the sender's network address, or undefined if the edge does not apply limits per address.
+   */
   async verify(
-    request: PutRequest,
+    requests: readonly (PutRequest | undefined)[],
     audience: Uint8Array,
     address: string | undefined,
     rules: AccessRules,
-  ): Promise<Proven | MailRefusal> {
+  ): Promise<{ readonly puts: readonly Put[]; readonly refusal?: MailRefusal }> {
     this.#ring ??= await keyRing(this.#hash, this.#secrets)
     const context = { hash: this.#hash, ring: this.#ring, mailbox: this.#mailbox, audience }
-    const proven = await verifyProof(context, request, rules, Date.now())
-    if (typeof proven === 'string' || proven.sender === 'contact') return proven
-    return { ...proven, source: await senderSource(this.#hash, this.#mailbox, address) }
+    const puts: Put[] = []
+    for (const request of requests) {
+      if (request === undefined) break
+      const proven = await verifyProof(context, request, rules, Date.now())
+      if (typeof proven === 'string') return { puts, refusal: proven }
+      const { id, sender } = proven
+      const { priority, ttlS, envelope } = request
+      const source =
+        sender === 'stranger' ? await senderSource(this.#hash, this.#mailbox, address) : undefined
+      puts.push({ id, sender, source, priority, ttlMs: ttlS * 1_000, envelope })
+      if (sender === 'stranger') break
+    }
+    return { puts }
   }
 }

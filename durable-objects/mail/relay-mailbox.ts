@@ -11,7 +11,6 @@ import type { PassSecrets } from '../../protocol/core/admission/keys.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
-import { NOTHING, plus } from '../../protocol/core/edge/budget/machine.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import {
@@ -50,11 +49,14 @@ import { PrekeyDispenser } from '../../protocol/mail/mailbox/prekey-dispenser.ts
 import { refused } from '../../protocol/mail/mailbox/put-limits.ts'
 import type {
   AccessRules,
+  Confirmation,
   MailboxInput,
   Page,
   PrekeyDraw,
+  Put,
   PutOutcome,
   PutResult,
+  Refused,
 } from '../../protocol/mail/mailbox/types.ts'
 import type { Subscription } from '../../protocol/mail/push.ts'
 import { Alarm } from '../core/alarm.ts'
@@ -106,8 +108,8 @@ interface OwnerState {
  */
 const OWNER_RATE: Rate = { perSecond: TOKENS_PER_SECOND, burst: TOKENS_BURST }
 /**
- * Maximum number of puts being verified at once. Their envelopes can take 64 MiB, half of an isolate's
- * memory. Further puts are refused as `rate-limited`.
+ * Maximum number of batches being verified at once. Their envelopes can take 64 MiB, half of an isolate's
+ * memory. Further batches are refused as `rate-limited`.
  */
 const VERIFYING_MAX = 256
 const BUSY_RETRY_MS = 250
@@ -228,70 +230,26 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
    * Stores a batch of envelopes in order. Each one is verified, limited and charged exactly as if it had arrived alone.
    *
    * The batch ends at the first envelope that is not stored, so that later ones cannot overtake it. It also ends after an envelope from a
-   * stranger, so that one request cannot make the mailbox verify many proofs of work. The results cover only the envelopes up to that
-   * point, and the sender sends the rest again.
+   * stranger, so that one request cannot make the mailbox verify many proofs of work. The sender then sends the rest again, so
+   * only a refusal or an error of the first envelope has to be reported.
    */
-  async putBatch(audience: Uint8Array, body: Uint8Array, address?: string, payer?: Payer) {
-    const results: PutResult[] = []
-    try {
-      const requests = trySplitPutBatch(body) ?? []
-      for (const request of requests) {
-        const result = await this.put(audience, request, address, payer, results.length === 0 ? requests : [])
-        results.push(result)
-        if (!result.outcome.ok || result.sender === 'stranger') break
-      }
-    } catch (error) {
-      // A quota error is final, so it must not be reported for envelopes that were stored. The sender gets it when it sends the rest.
-      if (results.length === 0 || quotaProblemOf(error) === undefined) throw error
-    }
-    return results
-  }
-
-  /** `batch` holds all requests of the batch that this one begins, so that a single draw from the storage budget can cover them. */
-  async put(
-    audience: Uint8Array,
-    bytes: Uint8Array,
-    address?: string,
-    payer?: Payer,
-    batch: readonly Uint8Array[] = [],
-  ): Promise<PutResult> {
-    const request = tryDecodePutRequest(bytes)
-    if (request === undefined) return { outcome: refused('malformed') }
-    if (!this.opened()) return { outcome: refused('no-such-mailbox') }
-    if (this.#verifying >= VERIFYING_MAX) return { outcome: refused('rate-limited', BUSY_RETRY_MS) }
-    const { priority, ttlS, envelope } = request
-    // Messages of low priority, such as receipts, do not wake the owner.
-    const pushRows = priority !== 'low' && this.isOwnerOffline() ? this.#pusher.rowsPerPush : 0
-    const cost = envelopeCost(envelope.length, ttlS * 1_000, pushRows)
+  async put(audience: Uint8Array, batch: Uint8Array, address?: string, payer?: Payer): Promise<PutResult> {
+    const requests = (trySplitPutBatch(batch) ?? []).map(tryDecodePutRequest)
+    if (requests[0] === undefined) return refused('malformed')
+    if (!this.opened()) return refused('no-such-mailbox')
+    if (this.#verifying >= VERIFYING_MAX) return refused('rate-limited', BUSY_RETRY_MS)
     this.#verifying++
-    const proven = await this.#proofs
-      .verify(request, audience, address, this.#owner.access())
-      .then(async (verdict) => {
-        if (typeof verdict === 'string') return verdict
-        if (verdict.sender === 'contact' && batch.length > 1) {
-          const costs = batch.map(({ length }) => envelopeCost(length, ttlS * 1_000, pushRows))
-          await this.#budget.reserve(payer, { ...cost, ...costs.reduce(plus, NOTHING) })
-        }
-        await this.#budget.pay(payer, cost)
-        return verdict
-      })
-      .finally(() => this.#verifying--)
-    if (typeof proven === 'string') {
-      this.#machine.countRefusal(proven)
-      this.#reporter.changed(payer)
-      return { outcome: refused(proven) }
+    try {
+      const { puts, refusal } = await this.#proofs.verify(requests, audience, address, this.#owner.access())
+      if (refusal !== undefined) {
+        this.#machine.countRefusal(refusal)
+        this.#reporter.changed(payer)
+        if (puts.length === 0) return refused(refusal)
+      }
+      return await this.#payAndStore(puts, payer)
+    } finally {
+      this.#verifying--
     }
-    this.sockets.closeExpired()
-    this.#storeError = undefined
-    const put = { ...proven, priority, ttlMs: ttlS * 1_000, envelope }
-    const outcome = this.#receive({ kind: 'put', put }).outcome as PutOutcome
-    if (!outcome.ok || outcome.known) {
-      this.#budget.refund(payer, cost)
-      this.#reporter.changed(payer)
-    }
-    if (!outcome.ok && quotaProblemOf(this.#storeError) !== undefined) throw this.#storeError
-    if (outcome.ok && !outcome.known && priority !== 'low' && this.isOwnerOffline()) this.#pusher.notify()
-    return { outcome, id: proven.id, sender: proven.sender }
   }
 
   page(cursor: Uint8Array | undefined, limit: number, payer?: Payer): Page | undefined {
@@ -433,6 +391,30 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return this.#loadedMachine
   }
 
+  /** Nothing is awaited between the writes, so the platform commits them together. */
+  async #payAndStore(puts: readonly Put[], payer: Payer): Promise<PutResult> {
+    const pushRows = this.isOwnerOffline() ? this.#pusher.rowsPerPush : 0
+    const costOf = (put: Put) => envelopeCost(put.envelope.length, put.ttlMs, wakesOwner(put) ? pushRows : 0)
+    const paid = puts.slice(0, await this.#budget.payInOrder(payer, puts.map(costOf)))
+    this.sockets.closeExpired()
+    this.#storeError = undefined
+    const stored: Confirmation[] = []
+    let refusal: Refused | undefined
+    let needsPush = false
+    for (const put of paid) {
+      const outcome: PutOutcome = refusal ?? (this.#receive({ kind: 'put', put }).outcome as PutOutcome)
+      if (outcome.ok) stored.push({ id: put.id, known: outcome.known, expiresAtMs: outcome.expiresAtMs })
+      else refusal = outcome
+      if (outcome.ok && !outcome.known) needsPush ||= wakesOwner(put)
+      else this.#budget.refund(payer, costOf(put))
+    }
+    if (refusal !== undefined || stored.some(({ known }) => known)) this.#reporter.changed(payer)
+    if (needsPush && this.isOwnerOffline()) this.#pusher.notify()
+    if (refusal === undefined || stored.length > 0) return { ok: true, stored }
+    if (quotaProblemOf(this.#storeError) !== undefined) throw this.#storeError
+    return refusal
+  }
+
   /** After hibernation, an old socket's close event can arrive when the owner has already reconnected. */
   #ownerLeft(payer: Payer): void {
     if (this.sockets.all.size > 0) return
@@ -500,6 +482,9 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     this.#reporter.changed(undefined)
   }
 }
+
+/** Messages of low priority, such as receipts, cause no push notification. */
+const wakesOwner = ({ priority }: Put) => priority !== 'low'
 
 function randomIncarnation(): number {
   const [high, low] = crypto.getRandomValues(new Uint32Array(2)) as unknown as [number, number]

@@ -113,8 +113,11 @@ export function encodePutRequest(request: PutRequest): Uint8Array<ArrayBuffer> {
 export const tryDecodePutRequest = (bytes: Uint8Array) => t.tryDecode(PUT_REQUEST, bytes)
 
 export function encodePutBatch(requests: readonly PutRequest[]): Uint8Array<ArrayBuffer> {
-  return t.encode(PUT_BATCH, requests.map(encodePutRequest))
+  return joinPutBatch(requests.map(encodePutRequest))
 }
+
+/** Makes a batch from put requests that are already encoded. */
+export const joinPutBatch = (requests: readonly Uint8Array[]) => t.encode(PUT_BATCH, requests)
 
 /** Splits a batch into its encoded put requests, which are views of `bytes`. Returns undefined if the batch is malformed. */
 export const trySplitPutBatch = (bytes: Uint8Array) => t.tryDecode(PUT_BATCH, bytes)

@@ -1,10 +1,15 @@
 // Tests that a real mailbox treats each envelope of a batch as if it had arrived alone, and never stores one ahead of an earlier one.
 
+import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
-import type { PutRequest } from '../../protocol/mail/frames.ts'
+import type { BudgetService } from '../../protocol/core/edge/budget/budget.ts'
+import { type ServiceEnv, serviceClient } from '../../protocol/core/edge/service-object.ts'
+import { envelopeCost } from '../../protocol/mail/cost.ts'
+import { encodePutBatch, type PutRequest } from '../../protocol/mail/frames.ts'
 import { MAIL_BATCH_ENVELOPES_MAX } from '../../protocol/mail/limits.ts'
-import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
+import { MAILBOX_FRAME_BYTES_MAX } from '../../protocol/mail/mailbox/limits.ts'
+import { askWith, deployedWith } from '../core/signaling-room/rooms.edge.ts'
 import { type Answered, fetchEdge, ORIGIN } from '../support/edge/request.ts'
 import { allows, asOwner, put } from './http.edge.ts'
 import { contactPut, idOf, type MailOwner, newEnvelope, newOwner, workProof } from './participants.ts'
@@ -71,3 +76,41 @@ it('verifies only one proof of work per request, even if it is a replay', () =>
     expect(confirmedBy(await put(owner, ...replays))).toHaveLength(1)
     expect(confirmedBy(await put(owner, ...replays))).toHaveLength(1)
   }))
+
+it('draws exactly the cost of a batch from the budget, and refunds the envelopes that it does not store', () =>
+  deployedWith({ MAILBOX_MESSAGES_MAX: '4' }, async () => {
+    const ledger = serviceClient<BudgetService>(env as unknown as ServiceEnv, 'budget')
+    const [first, second] = [await mailboxAndPuts(7), await mailboxAndPuts(3)]
+    const before = (await ledger.status()).today.bytes
+    const headers = { 'CF-Connecting-IP': '203.0.113.69' }
+    for (const { owner, puts } of [first, second]) {
+      await fetchEdge(pathOf(owner, '/messages'), { method: 'POST', headers, body: encodePutBatch(puts) })
+      expect(await storedFor(owner)).toEqual(await idsOf(puts.slice(0, 4)))
+      // Separate draws would have added advances. The refund for the first batch pays for the second.
+      expect((await ledger.status()).today.bytes - before).toBe(
+        7 * envelopeCost(newEnvelope().length, 0, 0).bytes,
+      )
+    }
+  }))
+
+it.for([
+  { kind: 'native', streamOf: (bytes: Uint8Array) => new Blob([bytes]).stream() },
+  {
+    kind: 'transformed',
+    streamOf: (bytes: Uint8Array) =>
+      new Blob([bytes])
+        .stream()
+        .pipeThrough(new TransformStream({ transform: (chunk, output) => output.enqueue(chunk) })),
+  },
+])(
+  'reads and limits a long body in a $kind stream, even if its declared length is too short',
+  async ({ streamOf }) => {
+    const { owner, puts } = await mailboxAndPuts(20)
+    const init = { method: 'POST', headers: { 'Content-Length': '40000' } }
+    const post = (bytes: Uint8Array) =>
+      askWith({}, ORIGIN + pathOf(owner, '/messages'), { ...init, body: streamOf(bytes) })
+    expect((await post(encodePutBatch(puts))).status).toBe(201)
+    expect(await storedFor(owner)).toEqual(await idsOf(puts))
+    expect((await post(new Uint8Array(MAILBOX_FRAME_BYTES_MAX + 1))).status).toBe(413)
+  },
+)

@@ -26,14 +26,7 @@ import * as s from '../core/schema.ts'
 /** The methods of the mailbox object that the Worker calls. */
 export interface MailboxStub extends LeaseStub {
   fetch(request: Request): Promise<Response>
-  put(
-    audience: Uint8Array,
-    request: Uint8Array,
-    address: string | undefined,
-    payer: Payer,
-  ): Promise<PutResult>
-  /** Returns the results of the envelopes that were tried, of which only the last can be a refusal. A malformed batch has no results. */
-  putBatch(...batch: Parameters<MailboxStub['put']>): Promise<readonly PutResult[]>
+  put(audience: Uint8Array, batch: Uint8Array, address: string | undefined, payer: Payer): Promise<PutResult>
   /** Returns undefined if the cursor is invalid. */
   page(cursor: Uint8Array | undefined, limit: number, payer: Payer): Promise<Page | undefined>
   /** Returns how many envelopes were deleted, or undefined if storage failed. */

@@ -8,7 +8,6 @@ import {
   MAILBOX_FRAME_BYTES_MAX,
   MAILBOX_PAGE_ENVELOPES_MAX,
 } from '../../protocol/mail/mailbox/limits.ts'
-import { refused } from '../../protocol/mail/mailbox/put-limits.ts'
 import { proofOfWorkAudience } from '../core/admission.ts'
 import { payerOf } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
@@ -134,20 +133,21 @@ const PUT_ERRORS: Readonly<Record<MailRefusal, readonly [ErrorStatus, string]>> 
 async function putEnvelopes(c: EdgeContext): Promise<Response> {
   const stub = await deviceMailbox(c)
   if (stub === undefined) return refuseUnknownDevice(c)
-  const results = await stub.putBatch(
+  const result = await stub.put(
     await proofOfWorkAudience(c),
     c.get('bytes'),
     await addressTag(c.req.raw, c.env),
     await payerOf(c),
   )
-  const first = results[0]?.outcome ?? refused('malformed')
-  if (!first.ok) {
-    const { reason, retryAfterMs } = first
+  if (!result.ok) {
+    const { reason, retryAfterMs } = result
     return refuse(c, PUT_ERRORS[reason][0], reason, PUT_ERRORS[reason][1], { retryAfterMs })
   }
-  const stored = results.flatMap(({ outcome, id = new Uint8Array() }): s.TypeOf<typeof StoredEnvelope>[] =>
-    outcome.ok ? [{ id: toBase64url(id), known: outcome.known, expiresAt: outcome.expiresAtMs }] : [],
-  )
+  const stored: s.TypeOf<typeof StoredEnvelope>[] = result.stored.map(({ id, known, expiresAtMs }) => ({
+    id: toBase64url(id),
+    known,
+    expiresAt: expiresAtMs,
+  }))
   return c.json({ stored }, stored.every(({ known }) => known) ? 200 : 201)
 }
 

@@ -7,7 +7,7 @@ import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { serviceClient } from '../../protocol/core/edge/service-object.ts'
 import { parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { ENVELOPE_ID_BYTES } from '../../protocol/mail/frames.ts'
+import { ENVELOPE_ID_BYTES, joinPutBatch } from '../../protocol/mail/frames.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
 import { mailboxObjectName } from '../../protocol/mail/mailbox/devices.ts'
 import { MAILBOX_PAGE_ENVELOPES_MAX } from '../../protocol/mail/mailbox/limits.ts'
@@ -206,18 +206,19 @@ async function putForUser(c: EdgeContext): Promise<Response> {
   const mailbox = c.req.param('id') ?? ''
   // The first argument, the audience, is needed only to check a proof of work. A body of this size cannot contain such a proof,
   // so we pass zeros.
-  const { outcome, id } = await mailboxAt(c, mailbox).put(
+  const result = await mailboxAt(c, mailbox).put(
     new Uint8Array(SIZES.hash),
-    put,
+    joinPutBatch([put]),
     undefined,
     await payerOf(c),
   )
+  const [stored] = result.ok ? result.stored : []
   // The sender's access proof does not cover the time to live, so we check that the hop has not shortened the envelope's lifetime.
-  const isStored = outcome.ok && id !== undefined && outcome.expiresAtMs > Date.now() + MAIL_TTL_MS - 60_000
+  const isStored = stored !== undefined && stored.expiresAtMs > Date.now() + MAIL_TTL_MS - 60_000
   if (isStored) {
     const { hash } = await passCheck(c.env)
     await pay(c, HOP_ENTRY_COST)
-    await directoryOf(c).stored(peerIdText(c.get('pass').subject), await storedId(hash, mailbox, id))
+    await directoryOf(c).stored(peerIdText(c.get('pass').subject), await storedId(hash, mailbox, stored.id))
   }
   return c.json({ isStored })
 }

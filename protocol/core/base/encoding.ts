@@ -54,3 +54,8 @@ export function toHex(bytes: Uint8Array): string {
 export function fromHex(text: string): Uint8Array {
   return Uint8Array.from(text.match(/../g) ?? [], (pair) => Number.parseInt(pair, 16))
 }
+
+/** Converts a few bytes to a Map key, with one character per byte. Spreading the bytes into the call would run a slow iterator. */
+export function toMapKey(bytes: Uint8Array): string {
+  return Reflect.apply(String.fromCharCode, undefined, bytes)
+}

@@ -3,7 +3,7 @@
 
 import { BoundedMap } from '../base/bounded-map.ts'
 import { concat } from '../base/bytes.ts'
-import { fromBase64url } from '../base/encoding.ts'
+import { fromBase64url, toMapKey } from '../base/encoding.ts'
 import type { Subtle, SubtleKey } from './subtle-crypto.ts'
 import { type Aead, checkSize, type Hash, type Kem, SIZES, type Signatures, type Suite } from './suite.ts'
 
@@ -29,7 +29,7 @@ export function cachedHmacKeys(subtle: Subtle, sizeMax: number): ImportHmacKey {
   const byBytes = new BoundedMap<string, SubtleKey>(sizeMax)
   const importKey = hmacImport(subtle)
   return (key) => {
-    const name = String.fromCharCode(...key)
+    const name = toMapKey(key)
     return (
       byBytes.get(name) ??
       // Cache the key rather than its promise. In a Worker, a promise created by one request may never resolve for

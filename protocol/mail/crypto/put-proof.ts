@@ -98,7 +98,6 @@ export interface ProofContext {
 
 export interface Proven {
   readonly sender: SenderKind
-  readonly source?: number | undefined
   /** The envelope's id. */
   readonly id: Uint8Array
 }

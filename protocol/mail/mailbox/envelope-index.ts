@@ -2,6 +2,7 @@
 // 10,000 envelopes.
 
 import { firstIndex } from '../../core/base/binary-search.ts'
+import { toMapKey } from '../../core/base/encoding.ts'
 import type { Priority } from '../../core/base/priority-queue.ts'
 import { ENVELOPE_ID_BYTES } from '../frames.ts'
 import { Usage } from './put-limits.ts'
@@ -21,14 +22,14 @@ export class EnvelopeIndex {
 
   /** The envelope's `seq` must be higher than any other in the index. */
   add(head: EnvelopeHead): void {
-    this.#byId.set(keyOf(head.id), head)
+    this.#byId.set(toMapKey(head.id), head)
     this.#queues[head.priority].push(head)
     this.usage.change(head, 1)
     if (this.#nextExpiryMs !== undefined) this.#nextExpiryMs = Math.min(this.#nextExpiryMs, head.expiresAtMs)
   }
 
   remove(head: EnvelopeHead): void {
-    this.#byId.delete(keyOf(head.id))
+    this.#byId.delete(toMapKey(head.id))
     const queue = this.#queues[head.priority]
     queue.splice(indexAfter(queue, head.seq - 1), 1)
     this.usage.change(head, -1)
@@ -36,7 +37,7 @@ export class EnvelopeIndex {
   }
 
   get(id: Uint8Array): EnvelopeHead | undefined {
-    return id.length === ENVELOPE_ID_BYTES ? this.#byId.get(keyOf(id)) : undefined
+    return id.length === ENVELOPE_ID_BYTES ? this.#byId.get(toMapKey(id)) : undefined
   }
 
   count(priority: Priority): number {
@@ -65,11 +66,6 @@ export class EnvelopeIndex {
   [Symbol.iterator](): Iterator<EnvelopeHead> {
     return this.#byId.values()
   }
-}
-
-/** Converts an id to a Map key, with one character per byte. */
-export function keyOf(id: Uint8Array): string {
-  return String.fromCharCode(...id)
 }
 
 /** Returns the position of the first envelope with a higher `seq`. */

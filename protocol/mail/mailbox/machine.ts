@@ -16,6 +16,7 @@
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import * as t from '../../core/base/codec.ts'
+import { toMapKey } from '../../core/base/encoding.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { PRIORITIES } from '../../core/base/priority-queue.ts'
 import { HOUR_MS, MIB } from '../../core/base/units.ts'
@@ -23,7 +24,7 @@ import { addMetric, type Metrics } from '../../core/edge/metrics.ts'
 import type { MailRefusal } from '../frames.ts'
 import type { MailboxConfig } from './config.ts'
 import { CURSOR, POSITION, ReadPosition, SEQ_LIMIT } from './cursor.ts'
-import { EnvelopeIndex, keyOf } from './envelope-index.ts'
+import { EnvelopeIndex } from './envelope-index.ts'
 import {
   DEFAULT_WINDOW,
   MAILBOX_FULL_RETRY_MS,
@@ -288,7 +289,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   }
 
   #outcomeIfKnown({ id }: Put): PutOutcome | undefined {
-    const key = keyOf(id)
+    const key = toMapKey(id)
     const expiresAtMs = (this.#heads.get(id) ?? this.#expired.get(key))?.expiresAtMs ?? this.#deleted.get(key)
     return expiresAtMs === undefined ? undefined : { ok: true, known: true, expiresAtMs }
   }
@@ -412,7 +413,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   #hideExpired(nowMs: number): void {
     for (const head of this.#heads.expiredBy(nowMs)) {
       this.#forget(head)
-      this.#expired.set(keyOf(head.id), head)
+      this.#expired.set(toMapKey(head.id), head)
     }
   }
 
@@ -439,7 +440,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   /** Removes an acknowledged or expired envelope from the index, and remembers its id. */
   #forget(head: EnvelopeHead): void {
     this.#unindex(head)
-    this.#deleted.set(keyOf(head.id), head.expiresAtMs)
+    this.#deleted.set(toMapKey(head.id), head.expiresAtMs)
   }
 
   #unindex(head: EnvelopeHead): void {

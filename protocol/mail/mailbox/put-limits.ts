@@ -13,7 +13,7 @@ import {
   MAIL_TTL_MS,
 } from '../limits.ts'
 import type { MailboxConfig } from './config.ts'
-import type { Amount, EnvelopeHead, Put, PutOutcome, SenderKind } from './types.ts'
+import type { Amount, EnvelopeHead, Put, Refused, SenderKind } from './types.ts'
 
 /**
  * The share of a mailbox that messages of this priority or lower can fill. The rest is reserved for more
@@ -32,8 +32,6 @@ const MAILBOX_SMALL_BYTES_MAX = 16 * KIB
 const MAILBOX_LARGE_SHARE = 0.5
 /** A stranger's large envelope is stored for at most the default TTL. */
 const MAILBOX_LARGE_TTL_MS = MAIL_TTL_MS
-
-type Refused = Extract<PutOutcome, { ok: false }>
 
 export function refused(reason: MailRefusal, retryAfterMs = 0): Refused {
   return { ok: false, reason, retryAfterMs }

@@ -93,10 +93,17 @@ export type PutOutcome =
   | { readonly ok: true; readonly known: boolean; readonly expiresAtMs: number }
   | { readonly ok: false; readonly reason: MailRefusal; readonly retryAfterMs: number }
 
-/** What a mailbox object returns for a put. The id and the sender are missing if the put was refused before its proof was verified. */
-export interface PutResult extends Partial<Pick<Put, 'id' | 'sender'>> {
-  readonly outcome: PutOutcome
+export type Refused = Extract<PutOutcome, { ok: false }>
+
+/** Confirms that an envelope is stored. It is `known` if the mailbox already had it. */
+export interface Confirmation {
+  readonly id: Uint8Array
+  readonly known: boolean
+  readonly expiresAtMs: number
 }
+
+/** What a mailbox object returns for a batch: the leading envelopes that it has stored, or the refusal of the first one. */
+export type PutResult = { readonly ok: true; readonly stored: readonly Confirmation[] } | Refused
 
 export interface Amount {
   readonly envelopes: number

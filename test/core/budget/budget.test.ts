@@ -104,14 +104,19 @@ describe('allowances', () => {
     expect(calls.count).toBe(1)
   })
 
-  it('cover a reserved batch with one ledger call, and still grant single writes if a reservation is refused', async () => {
+  it('pay for a batch with one ledger call, unless its writes differ in retention', async () => {
     const { calls, newBudget } = start()
-    const budget = newBudget()
-    await budget.reserve(1, { ...WRITE, rows: 50 * WRITE.rows, bytes: 50 * WRITE.bytes })
-    for (let paid = 0; paid < 50; paid++) await budget.pay(1, WRITE)
+    expect(await newBudget().payInOrder(1, Array(50).fill(WRITE))).toBe(50)
     expect(calls.count).toBe(1)
-    await budget.reserve(1, { ...WRITE, rows: 1e6 })
-    await budget.pay(1, WRITE)
+    expect(await newBudget().payInOrder(2, [WRITE, { ...WRITE, retentionDays: 1 }])).toBe(2)
+    expect(calls.count).toBe(3)
+  })
+
+  it('pay only for the leading writes of a batch that exceeds the budget, and reject if the first is refused', async () => {
+    const budget = start().newBudget()
+    const large = { ...WRITE, rows: 0.4 * PAYER_BUDGET.rows }
+    expect(await budget.payInOrder(1, [large, large, large, WRITE])).toBe(2)
+    await expect(budget.payInOrder(1, [large, WRITE])).rejects.toThrow('quota')
   })
 
   it('still grant a small write after they have refused a large one', async () => {

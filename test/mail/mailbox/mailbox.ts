@@ -2,9 +2,9 @@
 // the owner's socket, and hibernate or restart the object at any moment.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { toMapKey } from '../../../protocol/core/base/encoding.ts'
 import type { Metrics } from '../../../protocol/core/edge/metrics.ts'
 import { type MailboxConfig, mailboxConfig } from '../../../protocol/mail/mailbox/config.ts'
-import { keyOf } from '../../../protocol/mail/mailbox/envelope-index.ts'
 import { MailboxMachine } from '../../../protocol/mail/mailbox/machine.ts'
 import type {
   EnvelopeHead,
@@ -63,7 +63,7 @@ export class FailingStore implements EnvelopeStore {
 
   /** Loses an envelope without notifying the mailbox, as a faulty disk might. */
   lose(id: Uint8Array): void {
-    const lost = [...this.heads()].filter((head) => keyOf(head.id) === keyOf(id))
+    const lost = [...this.heads()].filter((head) => toMapKey(head.id) === toMapKey(id))
     this.#store.remove(lost, this.#store.counts() ?? {})
   }
 

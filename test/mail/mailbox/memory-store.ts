@@ -1,8 +1,8 @@
 // In-memory versions of a mailbox's stores, for tests and simulations. They pass the same compliance suite
 // (store-compliance.ts) as the SQLite stores.
 
+import { toMapKey } from '../../../protocol/core/base/encoding.ts'
 import type { Metrics } from '../../../protocol/core/edge/metrics.ts'
-import { keyOf } from '../../../protocol/mail/mailbox/envelope-index.ts'
 import type {
   AccessRules,
   EnvelopeHead,
@@ -23,19 +23,19 @@ export class MemoryEnvelopeStore implements EnvelopeStore {
   }
 
   insert(stored: StoredEnvelope): void {
-    if (this.#seqs.has(stored.seq) || this.#envelopes.has(keyOf(stored.id)))
+    if (this.#seqs.has(stored.seq) || this.#envelopes.has(toMapKey(stored.id)))
       throw new Error('an envelope with this seq or id is already stored')
     const [id, envelope] = [stored.id.slice(), stored.envelope.slice()]
-    this.#envelopes.set(keyOf(id), { ...stored, id, envelope })
+    this.#envelopes.set(toMapKey(id), { ...stored, id, envelope })
     this.#seqs.add(stored.seq)
   }
 
   remove(heads: readonly EnvelopeHead[], counts: Metrics): void {
     if (heads.length > 0) this.#counts = counts
     for (const { id } of heads) {
-      const stored = this.#envelopes.get(keyOf(id))
+      const stored = this.#envelopes.get(toMapKey(id))
       if (stored !== undefined) this.#seqs.delete(stored.seq)
-      this.#envelopes.delete(keyOf(id))
+      this.#envelopes.delete(toMapKey(id))
     }
   }
 
@@ -44,7 +44,7 @@ export class MemoryEnvelopeStore implements EnvelopeStore {
   }
 
   envelope({ id }: EnvelopeHead): Uint8Array | undefined {
-    return this.#envelopes.get(keyOf(id))?.envelope.slice()
+    return this.#envelopes.get(toMapKey(id))?.envelope.slice()
   }
 }
 

@@ -80,9 +80,24 @@ export class Budget {
     )
   }
 
-  /** Draws an allowance for several payments at once. If that fails, each payment makes its own draw, and reports its own error. */
-  reserve(payer: Payer, total: Cost): Promise<void> {
-    return this.tryToPay(payer, total).then((isPaid) => (isPaid ? this.refund(payer, total) : undefined))
+  /**
+   * Pays for as many of the leading writes as possible, and resolves to their number. Rejects like `pay` if it cannot pay for the first.
+   * Writes with the same retention share one draw, provided that the budget covers all of them.
+   */
+  payInOrder(payer: Payer, costs: readonly Cost[]): Promise<number> {
+    const [first] = costs
+    if (first === undefined) return Promise.resolve(0)
+    const payFrom = (index: number): number | Promise<number> => {
+      const cost = costs[index]
+      return cost ? this.tryToPay(payer, cost).then((isPaid) => (isPaid ? payFrom(index + 1) : index)) : index
+    }
+    const paySeparately = () => this.pay(payer, first).then(() => payFrom(1))
+    if (costs.length === 1 || costs.some((cost) => cost.retentionDays !== first.retentionDays))
+      return paySeparately()
+    return this.pay(payer, { ...first, ...costs.reduce(plus, NOTHING) }).then(
+      () => costs.length,
+      paySeparately,
+    )
   }
 
   /** Refunds a payment to this isolate's allowance. Call it if a write was paid for but did not happen. */
