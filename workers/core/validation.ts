@@ -82,11 +82,18 @@ export async function checkBody(c: EdgeContext, route: Route): Promise<Response 
 /** A request can make us allocate this much before it has sent any of its body. */
 const CHUNK_BYTES = 32 * KIB
 
+/** This file is also compiled with the standard types, which lack workerd's extension. */
+type WorkerdReader = ReadableStreamBYOBReader & {
+  readAtLeast(bytes: number, into: Uint8Array): Promise<{ readonly value?: Uint8Array | undefined }>
+}
+
 /** Returns the request's body. A long one is read in large chunks, because workerd's default reader makes a costly read for every few KiB. */
 function bodyOf({ body, headers }: Request): ByteStream | null {
   const isLong = Number(headers.get('Content-Length')) > CHUNK_BYTES
   // A stream that an application's own Worker has created may not support this kind of reader.
-  const reader = isLong ? unlessThrown(() => body?.getReader({ mode: 'byob' })) : undefined
+  const reader = isLong
+    ? unlessThrown(() => body?.getReader({ mode: 'byob' }) as WorkerdReader | undefined)
+    : undefined
   if (reader === undefined) return body
   const read = async () => {
     const { value } = await reader.readAtLeast(CHUNK_BYTES, new Uint8Array(CHUNK_BYTES))
