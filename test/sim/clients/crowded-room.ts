@@ -43,6 +43,7 @@ export async function sendFirstMessage({ members, megabitsPerSecond }: CrowdedRo
     page.after(0, async () => {
       const room = await (await product.connect('https://edge.test', { relayOnly: true })).join('main')
       rooms.set(page, room)
+      room.on('state', (state) => failed(`the room of ${page.name} became ${state}`))
       room.channel('chat').on('message', () => {
         result.received++
         result.lastAfterMs = world.nowMs - sentAtMs
@@ -63,7 +64,7 @@ export async function sendFirstMessage({ members, megabitsPerSecond }: CrowdedRo
   return { ...result, uploadedBytes: sender.uplink.totalBytes }
 }
 
-/** Fails if a member does not receive the message. Decision 71 explains the results. */
+/** Fails if a member does not receive the message, or if anyone loses the connection. Decision 71 explains the results. */
 export const firstMessage: LongRun = {
   size: 100,
   async run(members, { print }) {

@@ -19,7 +19,13 @@ import {
   type SocketState,
 } from '../../reconnecting-socket/reconnecting-socket.ts'
 import { tryFramesOf } from '../../wire/batch.ts'
-import { CLOSE_CODE_BASE, REFUSAL, WIRE_VERSION } from '../../wire/frame-registry.ts'
+import {
+  CLOSE_CODE_BASE,
+  KEEP_ALIVE_PING,
+  KEEP_ALIVE_PONG,
+  REFUSAL,
+  WIRE_VERSION,
+} from '../../wire/frame-registry.ts'
 import {
   encode,
   type Frame,
@@ -34,6 +40,7 @@ import { knowsAllDeparted } from '../departures.ts'
 import { READ_REPORT_BYTES, SWEEPERS } from '../server/limits.ts'
 import { type KnownMember, Roster, type RosterChange } from './roster.ts'
 import { SendQueue } from './send-queue.ts'
+import { SendWindow } from './send-window.ts'
 
 /** Upper bound on the retry delay that a refusal may specify. */
 const RETRY_AFTER_MAX_MS = 60_000
@@ -126,6 +133,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   readonly outgoing = new SendQueue()
   readonly #config: RoomClientConfig
   readonly #socket: ReconnectingSocket
+  #window = new SendWindow()
   #metadata: Uint8Array
   /** The metadata that we sent in our last join, which may differ from the current one. */
   #joinedMetadata: Uint8Array
@@ -148,7 +156,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#metadata = config.metadata
     this.#joinedMetadata = config.metadata
     this.#socket = new ReconnectingSocket(config.random, config.firstJoinWithinMs, {
-      do: (effect) => this.#emit(effect),
+      do: (effect) => (effect.kind === 'sendText' ? this.#ping(effect.socket) : this.#emit(effect)),
       connect: (socket, pass) => this.#connect(socket, pass),
       replacePing: (socket) => this.#sweep(socket),
       wantPass: () => this.#sendUrgently({ kind: 'passWanted' }),
@@ -174,9 +182,14 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   get wakeAtMs(): number | undefined {
     if (this.state === 'ended') return undefined
     const times: (number | undefined)[] = [this.#socket.wakeAtMs, this.roster.nextOverdueMs()]
-    if (this.state === 'joined') times.push(this.outgoing.wakeAtMs())
+    if (this.state === 'joined') times.push(this.#sendAtMs)
     const next = Math.min(...times.filter((time) => time !== undefined))
     return next === Number.POSITIVE_INFINITY ? undefined : next
+  }
+
+  /** When the next queued frames can be sent. Undefined if there are none, or if they are waiting for a pong. */
+  get #sendAtMs(): number | undefined {
+    return this.#window.available > 0 ? this.outgoing.wakeAtMs() : undefined
   }
 
   receive(input: RoomClientInput, nowMs: number): readonly RoomClientEffect[] {
@@ -189,6 +202,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     switch (input.kind) {
       case 'socketMessage':
         return this.#message(input.socket, input.bytes, nowMs)
+      case 'socketText':
+        if (this.#socket.received(input.socket) && input.text === KEEP_ALIVE_PONG) this.#window.pongReceived()
+        return this.#flush(nowMs)
       case 'relay':
       case 'signal': {
         const { kind, to, payload } = input
@@ -227,6 +243,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     const { peer, sessionSecret: session } = this.#config
     const metadata = this.#metadata
     this.#hasConnected = true
+    this.#window = new SendWindow()
     this.#unreported = 0
     this.#joinedMetadata = metadata
     this.#lastWelcome = undefined
@@ -252,14 +269,20 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#flush(nowMs)
   }
 
+  #ping(socket: number): void {
+    this.#window.pingSent()
+    this.#emit({ kind: 'sendText', socket, text: KEEP_ALIVE_PING })
+  }
+
   /**
    * A room has no timers, so its members send `sweep` requests to make it remove members that have gone silent. The request replaces a ping
    * and therefore adds no cost. Like a ping, the request bypasses the send queue. The queue leaves enough of the rate limit unused to allow
-   * for that.
+   * for that. We also sweep while a ping is unanswered, because the send window could not tell two pongs apart.
    */
   #sweep(socket: number): boolean {
     const others = this.roster.present
-    if (others === 0 || this.#config.random() * (others + 1) > SWEEPERS) return false
+    const isOurTurn = others > 0 && this.#config.random() * (others + 1) <= SWEEPERS
+    if (!isOurTurn && !this.#window.awaitsPong) return false
     this.#emit({ kind: 'sendMessage', socket, message: encode({ kind: 'sweep' }) })
     return true
   }
@@ -408,16 +431,18 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #flush(nowMs: number): void {
     const { socket } = this.#socket
     if (socket === undefined) return
-    const isSending = (this.outgoing.wakeAtMs() ?? Number.POSITIVE_INFINITY) <= nowMs
+    const isSending = (this.#sendAtMs ?? Number.POSITIVE_INFINITY) <= nowMs
     // A sweep request is not billed separately if it travels in the same WebSocket message as other frames.
     if (isSending && this.roster.present < SWEEPERS && this.#socket.isPingNear(nowMs)) {
       this.#sendUrgently({ kind: 'sweep' })
       this.#socket.pinged(nowMs)
     }
-    for (const message of this.outgoing.take(this.roster.present + 1, nowMs)) {
+    for (const message of this.outgoing.take(this.roster.present + 1, nowMs, this.#window.available)) {
+      this.#window.messageSent()
       this.#emit({ kind: 'sendMessage', socket, message })
       if (nowMs - this.#receivedAtMs > REPLY_MS) this.#socket.sent(nowMs)
     }
+    if (this.#window.needsPing) this.#ping(socket)
   }
 
   #emit(effect: RoomClientEffect): void {

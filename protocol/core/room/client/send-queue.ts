@@ -1,5 +1,6 @@
 // Queues frames for a room. It batches them into messages, sends urgent ones first, and stays within the room's rate
 // limits. The room therefore refuses nothing, unless the network delivers several seconds' worth of messages at once.
+// send-window.ts limits how many those can be.
 
 import { Queue } from '../../base/queue.ts'
 import { FULL, type Rate, take } from '../../base/token-bucket.ts'
@@ -84,10 +85,10 @@ export class SendQueue {
     this.#bytes = 0
   }
 
-  /** Returns the messages that can be sent now. */
-  take(members: number, nowMs: number): Uint8Array[] {
+  /** Returns the messages that can be sent now, but no more than `limit`. */
+  take(members: number, nowMs: number, limit = Number.POSITIVE_INFINITY): Uint8Array[] {
     const messages: Uint8Array[] = []
-    while (this.#ready && nowMs >= this.#notBeforeMs) {
+    while (this.#ready && nowMs >= this.#notBeforeMs && messages.length < limit) {
       const part = this.#nextPart(members, nowMs)
       const tokens = take(this.#tokensPaidUntilMs, this.#tokens, part.price, nowMs)
       const room = take(this.#bytesPaidUntilMs, this.#bytesRate, part.bytes, nowMs)

@@ -10,7 +10,12 @@ import {
   RECONNECT_MAX_MS,
 } from '../../../../protocol/core/reconnecting-socket/limits.ts'
 import { JOIN_TIMEOUT_MS } from '../../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
-import { KEEP_ALIVE_MS, READ_REPORT_BYTES } from '../../../../protocol/core/room/server/limits.ts'
+import { WINDOW_MESSAGES } from '../../../../protocol/core/room/client/send-window.ts'
+import {
+  KEEP_ALIVE_MS,
+  READ_REPORT_BYTES,
+  REFUSALS_BURST,
+} from '../../../../protocol/core/room/server/limits.ts'
 import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../../../protocol/core/wire/frame-registry.ts'
 import { START_MS } from '../../reconnecting-socket/fake-edge.ts'
 import { joins, member, Scene, SELF, WELCOME } from './fake-room.ts'
@@ -223,6 +228,45 @@ describe('a ping', () => {
     scene.after(PONG_TIMEOUT_MS + 1, 'dead')
     expect(scene.machine.state).toBe('waiting')
     expect(scene.told).toEqual(['arrived 1.1', 'entered', 'interrupted'])
+  })
+})
+
+describe('the send window', () => {
+  const pong = (scene: Scene, socket = scene.socket) =>
+    scene.give({ kind: 'socketText', socket, text: 'pong' })
+
+  /** Sends 50 messages a second. None of them reaches the room, but frames from the room keep the socket alive. */
+  function sendIntoBacklog(scene: Scene, messages: number): Scene {
+    for (let sent = 0; sent < messages; sent++)
+      broadcast(scene, 'cursor').says({ kind: 'accepted', token: 1 }).after(20, 'dead')
+    return scene
+  }
+
+  it('keeps a backlog smaller than what the room would treat as flooding, and sends the rest after a pong', () => {
+    const scene = sendIntoBacklog(joined(1), 1_000)
+    expect(scene.sent('broadcast').length).toBeLessThan(REFUSALS_BURST)
+    expect(pong(scene).after(1_000).sent('broadcast')).toHaveLength(1_000)
+    expect(scene.opened).toHaveLength(1)
+  })
+
+  it('delays nothing on a healthy connection, and costs one ping per hundred messages', () => {
+    const scene = joined(1)
+    for (let round = 1; round <= 10; round++) {
+      expect(sendIntoBacklog(scene, 100).sent('broadcast')).toHaveLength(100 * round)
+      expect(pong(scene).texts).toHaveLength(round)
+    }
+  })
+
+  it('stays present with sweeps while a ping is unanswered', () => {
+    const scene = sendIntoBacklog(joined(), 2_000)
+    expect(scene.texts).toHaveLength(1)
+    expect(scene.sent('sweep').length).toBeGreaterThanOrEqual(3)
+  })
+
+  it('starts empty on a new socket, and ignores old pongs and other text messages', () => {
+    const scene = sendIntoBacklog(joined(1), 300).closes().after(RECONNECT_BASE_MS).welcomes(member(1))
+    pong(sendIntoBacklog(scene, 300), 1).give({ kind: 'socketText', socket: 2, text: 'renew' })
+    expect(scene.sent('broadcast')).toHaveLength(2 * WINDOW_MESSAGES)
   })
 })
 
