@@ -1,8 +1,8 @@
-// The process that holds the members of a room for scaling.ts. It reports each join, and each message that all members have received.
+// A process that holds some members of a room for scaling.ts, which tells it when to add one and which message to wait for.
 
 import { performance } from 'node:perf_hooks'
 import { sleep, systemMs } from './benchmark.ts'
-import type { CrowdReport } from './scaling.ts'
+import type { CrowdRequest } from './scaling.ts'
 import { Visitor } from './visitors.ts'
 
 const JOIN_MS_MAX = 120_000
@@ -11,16 +11,26 @@ const IDLE_UTILIZATION = 0.5
 const IDLE_CHECK_MS = 10
 const IDLE_CHECKS_MAX = 200
 
-const [port, room = '', count] = process.argv.slice(2)
-const report = (message: CrowdReport) => process.send?.(message)
-process.once('disconnect', () => process.exit())
+const [port, room = ''] = process.argv.slice(2)
+let members = 0
+const deliveries = new Map<string, { receivers: number } & PromiseWithResolvers<number>>()
 
-const visitors = Array.from({ length: Number(count) }, () => new Visitor())
-const receivers = new Map<string, number>()
+function deliveryOf(text: string) {
+  if (!deliveries.has(text)) deliveries.set(text, { receivers: 0, ...Promise.withResolvers<number>() })
+  return deliveries.get(text)!
+}
 
-function onMessage(text: string): void {
-  receivers.set(text, (receivers.get(text) ?? 0) + 1)
-  if (receivers.get(text) === visitors.length) report({ kind: 'received', text, atMs: systemMs() })
+async function addMember(): Promise<void> {
+  const visitor = new Visitor()
+  const waypost = await visitor.connect(Number(port), { joinTimeoutMs: JOIN_MS_MAX })
+  const joined = await visitor.does(() => waypost.join(room))
+  members++
+  joined.channel<string>('chat').on('message', (text) => {
+    const delivery = deliveryOf(text)
+    if (++delivery.receivers === members) delivery.resolve(systemMs())
+  })
+  joined.on('state', (state) => console.error(`A member's room became ${state}, which distorts the results.`))
+  joined.on('missed', () => console.error('A member missed a message.'))
 }
 
 /**
@@ -35,10 +45,11 @@ async function idle(): Promise<void> {
   }
 }
 
-for (const [index, visitor] of visitors.entries()) {
-  const waypost = await visitor.connect(Number(port), { joinTimeoutMs: JOIN_MS_MAX })
-  const joined = await visitor.does(() => waypost.join(room))
-  joined.channel<string>('chat').on('message', onMessage)
-  await idle()
-  report({ kind: 'joined', members: index + 1 })
+function fulfil(request: CrowdRequest): Promise<number> {
+  if (request.kind === 'receive') return deliveryOf(request.text).promise
+  return (request.kind === 'join' ? addMember() : idle()).then(systemMs)
 }
+
+process.once('disconnect', () => process.exit())
+process.on('message', async (request: CrowdRequest) => process.send?.(await fulfil(request)))
+process.send?.('started')

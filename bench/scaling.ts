@@ -1,4 +1,4 @@
-// Measures how a room's costs grow with its size. All members are real clients. A separate process, scaling-crowd.ts, fills the room except
+// Measures how a room's costs grow with its size. All members are real clients. Separate processes (scaling-crowd.ts) fill the room except
 // for one place. In each run, a new visitor joins, sends messages to everyone, and leaves.
 
 import { fork } from 'node:child_process'
@@ -33,10 +33,10 @@ const SCALING_METRICS = {
 }
 type Metric = keyof typeof SCALING_METRICS
 
-/** What the crowd tells this process. */
-export type CrowdReport =
-  | { readonly kind: 'joined'; readonly members: number }
-  | { readonly kind: 'received'; readonly text: string; readonly atMs: number }
+/** A process of the crowd answers each request with the time at which it was fulfilled. */
+export type CrowdRequest =
+  | { readonly kind: 'join' | 'settle' }
+  | { readonly kind: 'receive'; readonly text: string }
 
 const ROOM = 'lobby'
 const MESSAGES_PER_RUN = 5
@@ -46,6 +46,8 @@ const IDLE_CPU_SHARE = 0.25
 const IDLE_CHECK_MS = 200
 /** Each client keeps about this much state for each other member (measured in December 2026), and the crowd holds all clients. */
 const BYTES_PER_PAIR = 11_000
+/** One process for 1,000 members would have a heap of 11 GB, and all of them would stall during its garbage collections. */
+const MEMBERS_PER_PROCESS = 100
 
 interface Crowd {
   /** Resolves to the time at which the last member received this text. */
@@ -54,46 +56,50 @@ interface Crowd {
   idle(): Promise<void>
 }
 
+/** Starts a process that holds a part of the crowd. It handles one request at a time. */
+function startGroup(stack: AsyncDisposableStack, port: number) {
+  const child = fork(join(import.meta.dirname, 'scaling-crowd.ts'), [`${port}`, ROOM])
+  stack.defer(() => void child.kill('SIGKILL'))
+  const exited = once(child, 'exit').then(([code]) =>
+    Promise.reject(new Error(`a process of the crowd exited with code ${code}`)),
+  )
+  const answer = () => Promise.race([once(child, 'message'), exited])
+  const started = answer()
+  return {
+    pid: child.pid!,
+    async request(request: CrowdRequest): Promise<number> {
+      await started
+      child.send(request)
+      return (await answer())[0]
+    },
+  }
+}
+
 async function gather(stack: AsyncDisposableStack, port: number, members: number): Promise<Crowd> {
   const [neededBytes, usableBytes] = [members ** 2 * BYTES_PER_PAIR, 0.85 * totalmem()]
   if (neededBytes > usableBytes)
     throw new Error(
       `${members} clients need about ${Math.round(neededBytes / 1e9)} GB of memory, which this machine cannot spare`,
     )
-  const execArgv = [...process.execArgv, `--max-old-space-size=${Math.floor(usableBytes / 2 ** 20)}`]
-  const child = fork(join(import.meta.dirname, 'scaling-crowd.ts'), [`${port}`, ROOM, `${members}`], {
-    execArgv,
-  })
-  stack.defer(() => void child.kill('SIGKILL'))
-  const exited = once(child, 'exit').then(([code]) =>
-    Promise.reject(new Error(`the crowd exited with code ${code}`)),
+  const groups = Array.from({ length: Math.ceil(members / MEMBERS_PER_PROCESS) }, () =>
+    startGroup(stack, port),
   )
-  const next = (matches: (report: CrowdReport) => boolean) => {
-    const found = new Promise<CrowdReport>((resolve) => {
-      child.on('message', function listener(report: CrowdReport) {
-        if (!matches(report)) return
-        child.off('message', listener)
-        resolve(report)
-      })
-    })
-    return Promise.race([found, exited])
+  for (let joined = 1; joined <= members; joined++) {
+    await groups[Math.floor((joined - 1) / MEMBERS_PER_PROCESS)]!.request({ kind: 'join' })
+    await Promise.all(groups.map((group) => group.request({ kind: 'settle' })))
+    if (joined % 25 === 0) progress.show(`${joined} of ${members} members have joined`)
   }
-  await next((report) => {
-    if (report.kind !== 'joined') return false
-    if (report.members % 25 === 0) progress.show(`${report.members} of ${members} members have joined`)
-    return report.members === members
-  })
+  const cpuMs = () => groups.reduce((sum, { pid }) => sum + cpuMilliseconds(pid), 0)
   return {
     async received(text) {
-      const arrival = next((report) => report.kind === 'received' && report.text === text)
-      const report = await within(STEP_MS_MAX, 'delivering a message to all members', arrival)
-      return report.kind === 'received' ? report.atMs : Number.NaN
+      const arrivals = Promise.all(groups.map((group) => group.request({ kind: 'receive', text })))
+      return Math.max(...(await within(STEP_MS_MAX, 'delivering a message to all members', arrivals)))
     },
     async idle() {
       for (let waitedMs = 0; waitedMs < STEP_MS_MAX; waitedMs += IDLE_CHECK_MS) {
-        const beforeMs = cpuMilliseconds(child.pid!)
+        const beforeMs = cpuMs()
         await sleep(IDLE_CHECK_MS)
-        if (cpuMilliseconds(child.pid!) - beforeMs < IDLE_CPU_SHARE * IDLE_CHECK_MS) return
+        if (cpuMs() - beforeMs < IDLE_CPU_SHARE * IDLE_CHECK_MS) return
       }
       throw new Error('the members never became idle')
     },
