@@ -8,7 +8,7 @@ import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topi
 import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
 import { Gossip } from '../../protocol/topics/gossip/machine.ts'
 import { type Check, type GossipEffect, type GossipInput, RELAY } from '../../protocol/topics/gossip/types.ts'
-import { TOPIC_PING_MS } from '../../protocol/topics/limits.ts'
+import { TOPIC_PING_MS, TOPIC_SWEEPERS } from '../../protocol/topics/limits.ts'
 import { timeOf } from '../../protocol/topics/message.ts'
 import {
   type FeatureHost,
@@ -27,7 +27,7 @@ import { type Checked, TopicCodec } from './codec.ts'
 import { Neighbours } from './neighbours.ts'
 import { Publisher } from './publisher.ts'
 
-interface RelayListener extends Pick<FeatureSocketOptions, 'answered' | 'lost' | 'ended'> {
+interface RelayListener extends Pick<FeatureSocketOptions, 'withPing' | 'answered' | 'lost' | 'ended'> {
   received(frames: readonly TopicFrame[]): void
 }
 
@@ -185,6 +185,7 @@ export class Subscription {
     this.#codec = new TopicCodec(host, name, cipher, ed25519, options.schema)
     this.#relay = new RelaySocket(host, name, cipher.tag, {
       received: (frames) => this.#fromRelay(frames),
+      withPing: () => this.#sweep(),
       answered: (pingedAtMs) => this.#runner.dispatch({ kind: 'pong', pingedAtMs }),
       lost: () => {
         this.#runner.dispatch({ kind: 'relayLost' })
@@ -241,6 +242,12 @@ export class Subscription {
 
   #eachInbox(act: (inbox: Inbox) => void): void {
     for (const handle of [...this.#resource.handles]) act(this.#inboxOf(handle))
+  }
+
+  /** Returns a sweep request if it is our turn. A lone subscriber sends none, because there is nobody to remove. */
+  #sweep(): Uint8Array | undefined {
+    const isOurTurn = this.#size > 1 && Math.random() * this.#size < TOPIC_SWEEPERS
+    return isOurTurn ? encodeFrames([{ kind: 'sweep' }]) : undefined
   }
 
   #fromRelay(frames: readonly TopicFrame[]): void {

@@ -53,6 +53,8 @@ import { sendTo } from '../core/websocket.ts'
 
 /** A subscriber is considered gone after three missed pings, and is removed at the object's next event. */
 const TOPIC_SILENCE_MS = 3 * TOPIC_PING_MS + 5_000
+/** A busy object looks for such subscribers at most this often. */
+const SWEEP_INTERVAL_MS = 5_000
 
 /** Minimum length of the window for measuring the message rate. It equals the time for which an idle object stays in memory. */
 const WINDOW_MIN_MS = 10_000
@@ -112,6 +114,9 @@ interface RelayStub {
 type Verify = Extract<RelayEffect<WebSocket>, { kind: 'verify' }>
 
 const TREE_KEY = 'tree'
+
+/** Sweeps do not count as activity. Otherwise an idle topic would keep calling the blacklist and the metrics service. */
+const isSweep = (frame: TopicFrame) => frame.kind === 'sweep'
 
 export class TopicRelay extends SocketObject<Settings> {
   protected readonly className = 'TopicRelay'
@@ -217,7 +222,7 @@ export class TopicRelay extends SocketObject<Settings> {
     const frames = decodeFrames(new Uint8Array(message))
     if (frames === undefined || frames.length === 0) return this.sockets.close(socket, 'malformed')
     this.#sweep()
-    this.sockets.noteActive(socket)
+    if (!frames.every(isSweep)) this.sockets.noteActive(socket)
     const handled = this.#handled.then(() => this.#handle(socket, frames))
     this.#handled = handled.catch(() => {})
     await handled
@@ -272,7 +277,7 @@ export class TopicRelay extends SocketObject<Settings> {
       if (effect.kind === 'verify') verify = effect
       else this.#perform(effect)
     const payer = 'socket' in input ? this.sockets.tagsOf(input.socket).payer : NOBODY
-    this.#reporter?.observe(this.#machine, payer, nowMs)
+    if (input.kind !== 'frame' || !isSweep(input.frame)) this.#reporter?.observe(this.#machine, payer, nowMs)
     this.#setTimer(nowMs)
     if (this.#machine.needsAlarm) this.#alarm.noLaterThan(nowMs + CRASH_CHECK_MS)
     return verify
@@ -328,6 +333,6 @@ export class TopicRelay extends SocketObject<Settings> {
   }
 
   #sweep(): void {
-    this.sockets.sweep(TOPIC_SILENCE_MS / 2)
+    this.sockets.sweep(SWEEP_INTERVAL_MS)
   }
 }

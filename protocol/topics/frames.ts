@@ -64,6 +64,8 @@ const FRAME = t.union(
     /** Asks a neighbour which of these messages it has accepted. It responds with `confirmed`. */
     confirm: { ids },
     confirmed: { ids },
+    /** Wakes the relay, so that it removes the subscribers that have stopped pinging. */
+    sweep: {},
   },
   { first: 0xc0, length: t.u16 },
 )

@@ -38,6 +38,11 @@ export const SMALL_TOPIC_BELOW = 10
 export const PUBLISH_RATE: Rate = { perSecond: 100, burst: 200 }
 /** Interval at which a subscriber pings its relay. Cloudflare answers these pings without waking the Durable Object. */
 export const TOPIC_PING_MS = 30_000
+/**
+ * Approximate number of subscribers that send a `sweep` with their next ping, whatever the topic's size. A relay has no timer, so an idle
+ * topic would otherwise keep counting subscribers that have vanished.
+ */
+export const TOPIC_SWEEPERS = 3
 /** Maximum number of ids in one `have` or `want` frame. A longer frame is malformed. */
 export const IDS_MAX = 64
 /**

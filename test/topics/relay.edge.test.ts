@@ -2,7 +2,7 @@
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env, exports } from 'cloudflare:workers'
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { nativeEd25519 } from '../../protocol/core/crypto/ed25519.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
@@ -20,6 +20,7 @@ import { hash, offerOf } from '../support/passes.ts'
 const subtle = crypto.subtle as unknown as Subtle
 const suite = { hash, signatures: nativeSignatures(subtle) }
 const FLAGS = { priority: 'normal', isReliable: true, isCompressed: false } as const
+const { TOPIC_RELAYS } = env as unknown as { TOPIC_RELAYS: DurableObjectNamespace }
 
 async function subscriber(name: string, continent: string, peer = newPeer()) {
   const headers = { Upgrade: 'websocket', 'Sec-WebSocket-Protocol': (await offerOf(joinOf(peer))).join(', ') }
@@ -67,13 +68,27 @@ it('creates regional objects that still forward messages and publisher keys afte
     await expect.poll(() => others.map(({ last }) => last('message'))).toEqual(others.map(() => frame))
   }
   await publish({ kind: 'publisherKey', publisherKey })
-  const { TOPIC_RELAYS } = env as unknown as { TOPIC_RELAYS: DurableObjectNamespace }
   for (const node of ['weur', 'oc', ''])
     await evictDurableObject(TOPIC_RELAYS.getByName(relayObjectName(topic, node)))
   await publish()
   oceania[0]?.send({ kind: 'wantPublisherKey', session: publisherKey.session })
   await expect.poll(() => oceania[0]?.last('publisherKey')).toEqual({ kind: 'publisherKey', publisherKey })
   expect(home[0]?.last('size')).toMatchObject({ size: 12 })
+})
+
+it('stops counting a silent subscriber when a sweep wakes an idle topic', async () => {
+  const topic = { network: 'default', name: 'idle', tag: '' }
+  onTestFinished(() => void vi.useRealTimers())
+  await subscriber(topic.name, 'NA')
+  vi.setSystemTime(Date.now() + 60_000)
+  const watcher = await subscriber(topic.name, 'NA')
+  await expect.poll(() => watcher.last('size')).toMatchObject({ size: 2 })
+
+  await evictDurableObject(TOPIC_RELAYS.getByName(relayObjectName(topic, '')))
+  vi.setSystemTime(Date.now() + 40_000)
+  watcher.send({ kind: 'sweep' }, { kind: 'resume', sinceMs: Date.now() })
+  await expect.poll(() => watcher.last('replayed')).toBeDefined()
+  expect(watcher.last('size')).toMatchObject({ size: 1 })
 })
 
 it('keeps the replay log through hibernation, even if the socket whose attachment stores the log closes in the meantime', async () => {
@@ -96,7 +111,6 @@ it('keeps the replay log through hibernation, even if the socket whose attachmen
   } as const
   publisher.send({ kind: 'publisherKey', publisherKey }, frame)
   await expect.poll(() => oldest.last('message')).toEqual(frame)
-  const { TOPIC_RELAYS } = env as unknown as { TOPIC_RELAYS: DurableObjectNamespace }
   const hibernate = () => evictDurableObject(TOPIC_RELAYS.getByName(relayObjectName(topic, '')))
   await hibernate()
   oldest.socket.close(1000)
@@ -114,7 +128,6 @@ it.each([
   ['after filling the log', false, HIBERNATED_LOG_BYTES_MAX - 200],
 ])("keeps a publisher's key for replays if the publisher has left %s", async (_, leavesAsleep, bodyBytes) => {
   const topic = { network: 'default', name: crypto.randomUUID(), tag: '' }
-  const { TOPIC_RELAYS } = env as unknown as { TOPIC_RELAYS: DurableObjectNamespace }
   const hibernate = () => evictDurableObject(TOPIC_RELAYS.getByName(relayObjectName(topic, '')))
   const signatures = new TopicSignatures(nativeEd25519(subtle), suite, topic)
   const publisher = async () => {
@@ -167,7 +180,6 @@ it.each([
   for (let i = 0; i < 4; i++) await subscriber(topic.name, 'EU')
   const european = await subscriber(topic.name, 'EU')
   await expect.poll(() => european.last('welcome')).toMatchObject({ node: 'weur' })
-  const { TOPIC_RELAYS } = env as unknown as { TOPIC_RELAYS: DurableObjectNamespace }
   const region = () => TOPIC_RELAYS.getByName(relayObjectName(topic, 'weur'))
   const rows = () => runInDurableObject(region(), (_, { storage }) => [...storage.kv.list()].length)
   if (doesCrash)

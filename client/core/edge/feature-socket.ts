@@ -29,6 +29,8 @@ export interface FeatureSocketOptions {
   subprotocols?(pass: string): string[]
   /** Receives each binary message. Call `accepted` here as soon as a frame shows that the edge has accepted the socket. */
   received(bytes: Uint8Array): void
+  /** Called before each ping. It may return a message to send along with the ping. */
+  withPing?(): Uint8Array | undefined
   /** Called when the edge has answered the ping that we sent at `pingedAtMs`. Everything that the edge sent before that time has arrived. */
   answered?(pingedAtMs: number): void
   /**
@@ -70,7 +72,11 @@ export class FeatureSocket {
     const socket = new EdgeSocket({ edges, edge, path, room: room ?? scope, needsPass: !room, dispatch })
     const connection = new ReconnectingSocket(Math.random, NEVER, {
       do: (effect) => {
-        if (effect.kind === 'sendText') this.#pingsAtMs.push(nowMs())
+        if (effect.kind === 'sendText') {
+          this.#pingsAtMs.push(nowMs())
+          const message = options.withPing?.()
+          if (message) socket.perform({ kind: 'sendMessage', socket: effect.socket, message })
+        }
         socket.perform(effect)
       },
       connect: (number, pass) => {

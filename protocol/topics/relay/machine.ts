@@ -558,6 +558,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         return this.#sendGroups(socket, subscriber)
       case 'resume':
         return this.#replay(socket, frame.sinceMs, nowMs)
+      case 'sweep':
+        return // The host looks for silent sockets before it dispatches any frame.
       default:
         return this.#subscribers.remove(socket, 'unexpected')
     }
