@@ -29,8 +29,10 @@ async function addMember(): Promise<void> {
     const delivery = deliveryOf(text)
     if (++delivery.receivers === members) delivery.resolve(systemMs())
   })
-  joined.on('state', (state) => console.error(`A member's room became ${state}, which distorts the results.`))
-  joined.on('missed', () => console.error('A member missed a message.'))
+  joined.on('state', (state) => {
+    console.error(`A member's room became ${state}, so the results would be invalid.`)
+    process.exit(1)
+  })
 }
 
 /**

@@ -3,7 +3,7 @@
 
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
-import { totalmem } from 'node:os'
+import { constants, setPriority, totalmem } from 'node:os'
 import { join } from 'node:path'
 import {
   type Benchmark,
@@ -60,6 +60,8 @@ interface Crowd {
 function startGroup(stack: AsyncDisposableStack, port: number) {
   const child = fork(join(import.meta.dirname, 'scaling-crowd.ts'), [`${port}`, ROOM])
   stack.defer(() => void child.kill('SIGKILL'))
+  // Real members have devices of their own, so they must not starve the edge and the sender.
+  setPriority(child.pid!, constants.priority.PRIORITY_BELOW_NORMAL)
   const exited = once(child, 'exit').then(([code]) =>
     Promise.reject(new Error(`a process of the crowd exited with code ${code}`)),
   )
