@@ -33,6 +33,8 @@ const UNANSWERED_MS = 1_000
  * slow mobile network.
  */
 export const PONG_SUSPECT_MS = 1_200
+/** A timer that fires more than this late shows that the event loop was blocked. */
+const LATE_TIMER_MS = 50
 /**
  * The maximum backoff while the other peers are still waiting for this client to reconnect. With a longer backoff, the client would often
  * return too late, although its network had recovered in time.
@@ -176,6 +178,8 @@ export class ReconnectingSocket {
   #pingAtMs = 0
   #earlyPingAtMs = NEVER
   #pongByMs = NEVER
+  /** The latest pong deadline that resulted from an extension. Such a deadline is not extended again. */
+  #extendedToMs = 0
   #renewAtMs = NEVER
   /**
    * The number of consecutive refused passes. The count is reset when an attempt fails for another reason, because that attempt has
@@ -294,6 +298,9 @@ export class ReconnectingSocket {
       if (nowMs < this.#overAtMs) return
       return state === 'waiting' ? this.#obtainPass() : this.renew(nowMs)
     }
+    // After a long task or an `alert()`, the pong may be waiting in the event queue behind this timer, so we extend the deadline once.
+    if (nowMs - this.#pongByMs > LATE_TIMER_MS && this.#pongByMs !== this.#extendedToMs)
+      this.#pongByMs = this.#extendedToMs = nowMs + PONG_SUSPECT_MS
     if (nowMs >= this.#pongByMs) return this.renew(nowMs)
     if (nowMs >= Math.min(this.#pingAtMs, this.#earlyPingAtMs)) this.#ping(nowMs)
     if (nowMs < this.#renewAtMs) return

@@ -210,6 +210,18 @@ describe('a ping', () => {
     expect(scene.machine.state).toBe('waiting')
   })
 
+  it.each([
+    ['keeps the socket if the pong was waiting behind the timer', true, []],
+    ['closes a dead socket at the next timer, even if that is late too', false, [1]],
+  ])('that times out while the page is blocked %s', (_, isAnswered, closed) => {
+    const scene = joined().after(KEEP_ALIVE_MS / 2, 'dead')
+    scene.nowMs += PONG_TIMEOUT_MS + 1_000
+    scene.give({ kind: 'wake' })
+    if (isAnswered) scene.give({ kind: 'socketText', socket: 1, text: 'pong' })
+    scene.nowMs += 60_000
+    expect(scene.give({ kind: 'wake' }).closed).toEqual(closed)
+  })
+
   it('counts as answered by any message from the room', () => {
     const scene = joined().after(KEEP_ALIVE_MS / 2 + PONG_TIMEOUT_MS - 1, 'dead')
     scene.says(joins(member(1))).after(1_000, 'dead')
