@@ -1,6 +1,7 @@
 // A process that holds some members of a room for scaling.ts, which tells it when to add one and which message to wait for.
 
 import { performance } from 'node:perf_hooks'
+import type { Room } from '../client/index.ts'
 import { sleep, systemMs } from './benchmark.ts'
 import type { CrowdRequest } from './scaling.ts'
 import { Visitor } from './visitors.ts'
@@ -12,7 +13,7 @@ const IDLE_CHECK_MS = 10
 const IDLE_CHECKS_MAX = 200
 
 const [port, room = ''] = process.argv.slice(2)
-let members = 0
+const members: Room[] = []
 const deliveries = new Map<string, { receivers: number } & PromiseWithResolvers<number>>()
 
 function deliveryOf(text: string) {
@@ -24,10 +25,10 @@ async function addMember(): Promise<void> {
   const visitor = new Visitor()
   const waypost = await visitor.connect(Number(port), { joinTimeoutMs: JOIN_MS_MAX })
   const joined = await visitor.does(() => waypost.join(room))
-  members++
+  members.push(joined)
   joined.channel<string>('chat').on('message', (text) => {
     const delivery = deliveryOf(text)
-    if (++delivery.receivers === members) delivery.resolve(systemMs())
+    if (++delivery.receivers === members.length) delivery.resolve(systemMs())
   })
   joined.on('state', (state) => {
     console.error(`A member's room became ${state}, so the results would be invalid.`)
@@ -49,6 +50,7 @@ async function idle(): Promise<void> {
 
 function fulfil(request: CrowdRequest): Promise<number> {
   if (request.kind === 'receive') return deliveryOf(request.text).promise
+  if (request.kind === 'greet') return members[0]!.channel('chat').send('Welcome!').then(systemMs)
   return (request.kind === 'join' ? addMember() : idle()).then(systemMs)
 }
 

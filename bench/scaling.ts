@@ -35,7 +35,7 @@ type Metric = keyof typeof SCALING_METRICS
 
 /** A process of the crowd answers each request with the time at which it was fulfilled. */
 export type CrowdRequest =
-  | { readonly kind: 'join' | 'settle' }
+  | { readonly kind: 'join' | 'greet' | 'settle' }
   | { readonly kind: 'receive'; readonly text: string }
 
 const ROOM = 'lobby'
@@ -48,6 +48,11 @@ const IDLE_CHECK_MS = 200
 const BYTES_PER_PAIR = 11_000
 /** One process for 1,000 members would have a heap of 11 GB, and all of them would stall during its garbage collections. */
 const MEMBERS_PER_PROCESS = 100
+/**
+ * The first member sends a message after this many joins. A client sets up its state for broadcasts when it receives its first one, and if
+ * 1,000 clients did that at once on one machine, their connections would time out.
+ */
+const GREET_EVERY = 50
 
 interface Crowd {
   /** Resolves to the time at which the last member received this text. */
@@ -86,10 +91,15 @@ async function gather(stack: AsyncDisposableStack, port: number, members: number
   const groups = Array.from({ length: Math.ceil(members / MEMBERS_PER_PROCESS) }, () =>
     startGroup(stack, port),
   )
-  for (let joined = 1; joined <= members; joined++) {
-    await groups[Math.floor((joined - 1) / MEMBERS_PER_PROCESS)]!.request({ kind: 'join' })
+  for (let joined = 0; joined < members; ) {
+    const joining = groups.slice(0, members - joined)
+    await Promise.all(joining.map((group) => group.request({ kind: 'join' })))
+    joined += joining.length
+    if (joined % GREET_EVERY === 0) {
+      await groups[0]!.request({ kind: 'greet' })
+      progress.show(`${joined} of ${members} members have joined`)
+    }
     await Promise.all(groups.map((group) => group.request({ kind: 'settle' })))
-    if (joined % 25 === 0) progress.show(`${joined} of ${members} members have joined`)
   }
   const cpuMs = () => groups.reduce((sum, { pid }) => sum + cpuMilliseconds(pid), 0)
   return {
