@@ -44,9 +44,9 @@ const STEP_MS_MAX = 120_000
 /** The crowd counts as idle when it uses less than this share of a core. */
 const IDLE_CPU_SHARE = 0.25
 const IDLE_CHECK_MS = 200
-/** Each client keeps about this much state for each other member (measured in December 2026), and the crowd holds all clients. */
-const BYTES_PER_PAIR = 11_000
-/** One process for 1,000 members would have a heap of 11 GB, and all of them would stall during its garbage collections. */
+/** Each client takes about this much memory for each other member (measured in December 2026), and the crowd holds all clients. */
+const BYTES_PER_PAIR = 16_000
+/** One process for 1,000 members would have a heap of over 10 GB, and all of them would stall during its garbage collections. */
 const MEMBERS_PER_PROCESS = 100
 /**
  * The first member sends a message after this many joins. A client sets up its state for broadcasts when it receives its first one, and if
