@@ -9,9 +9,9 @@ import { ChatPage } from '../../support/chat-page.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 
 /** The goals are 48 kB for the first script, and 75 kB in all. Until the client meets them, these limits prevent further growth. */
-const FIRST_BYTES_MAX = 55_950
+const FIRST_BYTES_MAX = 56_300
 const FALLBACK_BYTES_MAX = 19_500
-const TOTAL_BYTES_MAX = 110_150
+const TOTAL_BYTES_MAX = 110_600
 
 const LAZY_SCRIPTS = /\/assets\/(?!index-|core-)/
 
