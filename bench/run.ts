@@ -84,6 +84,9 @@ if (options.publish && (await busyCores()) > BUSY_CORES_MAX)
     'Other programs are using the CPU, which would distort the results. Stop them before you use --publish.',
   )
 
+// Each server adds a listener that stops it when this process exits, and a comparison can exceed Node's default limit of ten.
+process.setMaxListeners(30)
+
 // A terminal shows the progress on a single line, which each step overwrites.
 const { isTTY } = process.stderr
 const CLEAR_LINE = isTTY ? '\r\u001b[K' : ''

@@ -18,7 +18,7 @@ export interface OutgoingRequest {
 
 // Node warns about each post-quantum algorithm on its first use, which would clutter the results.
 process.removeAllListeners('warning').on('warning', (warning) => {
-  if (warning.name !== 'ExperimentalWarning') console.error(warning)
+  if (warning.name !== 'ExperimentalWarning') console.error(warning.stack)
 })
 
 const current = new AsyncLocalStorage<Visitor>()

@@ -62,6 +62,21 @@ it('forwards a replayed message only once, and refuses a stale one', () => {
   expect(of(1, 'refused')).toMatchObject([{ reason: 'stale' }])
 })
 
+it('neither calls other objects nor writes to subscribers when a sweep wakes it from hibernation', () => {
+  const machine = new Relay<number>({
+    node: 'weur',
+    nowMs: START_TIME_MS,
+    settings: readSettings(TOPIC_SETTINGS, {}),
+    unreadBytes: () => 0,
+    subscribers: [...relayOf(2).machine.subscribers],
+  })
+  const effectsOf = (input: RelayInput<number>) =>
+    machine.receive(input, START_TIME_MS).map(({ kind }) => kind)
+  const swept = effectsOf({ kind: 'frame', socket: 0, frame: { kind: 'sweep' }, maySend: true })
+  expect(swept.filter((kind) => kind === 'call' || kind === 'write')).toEqual([])
+  expect(effectsOf({ kind: 'leave', socket: 1 })).toEqual(expect.arrayContaining(['call', 'write']))
+})
+
 it('refuses a message from a read-only subscriber', () => {
   const { clock, publisherKey, send, of } = relayOf(2)
   send(0, { kind: 'message', message: toyMessage(publisherKey, clock.nowMs) }, false)

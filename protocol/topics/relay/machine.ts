@@ -421,7 +421,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     if (this.#hasCrashed && input.kind !== 'leave') this.#lost(undefined, nowMs)
     this.#hasCrashed = false
     this.#handle(input, nowMs)
-    if (this.#queue.length === 0 || nowMs >= this.#pausedUntilMs) this.#flush(input, nowMs)
+    // The first flush after hibernation calls the neighbouring objects, so a sweep that changes nothing would wake the whole tree.
+    const isIdleSweep = input.kind === 'frame' && input.frame.kind === 'sweep' && this.#effects.length === 0
+    if (!isIdleSweep && (this.#queue.length === 0 || nowMs >= this.#pausedUntilMs)) this.#flush(input, nowMs)
     this.#countSockets()
     if (wasEmpty !== this.tree.isEmpty())
       this.#updateCompleteness(input.kind === 'join' ? input.subscriber.joinedAtMs : nowMs)

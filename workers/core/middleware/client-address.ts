@@ -42,16 +42,11 @@ export function keyedHash(env: Env, text: string): Promise<Uint8Array> {
   return hash.hmac(utf8(settings(env).PASS_SECRET), utf8(`waypost/1 ${text}`))
 }
 
-/** Several limits ask for the address of each request, so the latest prefix is cached. */
-let lastIpv6: { readonly address: string; readonly prefix: string } | undefined
-
 /** Returns the client's address, or undefined if it is unknown or a loopback address. */
 export function addressOf(request: Request): string | undefined {
   const address = request.headers.get('CF-Connecting-IP')?.trim()
   if (address === undefined || address === '' || isLoopback(address)) return undefined
-  if (!address.includes(':')) return address
-  if (lastIpv6?.address !== address) lastIpv6 = { address, prefix: prefixOf(address) }
-  return lastIpv6.prefix
+  return address.includes(':') ? prefixOf(address) : address
 }
 
 /** Development servers report a loopback address, which Cloudflare never does. */

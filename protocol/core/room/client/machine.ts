@@ -40,7 +40,7 @@ import { knowsAllDeparted } from '../departures.ts'
 import { READ_REPORT_BYTES, SWEEPERS } from '../server/limits.ts'
 import { type KnownMember, Roster, type RosterChange } from './roster.ts'
 import { SendQueue } from './send-queue.ts'
-import { SendWindow } from './send-window.ts'
+import { FINAL_MESSAGES, SendWindow } from './send-window.ts'
 
 /** Upper bound on the retry delay that a refusal may specify. */
 const RETRY_AFTER_MAX_MS = 60_000
@@ -225,13 +225,14 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'forget':
         return this.#changed(this.roster.forget(input.connectionId))
       case 'pageHidden':
+        this.#flush(nowMs, FINAL_MESSAGES)
         return this.state === 'joined' ? this.#socket.renew(nowMs, true) : undefined
       case 'endOfTurn':
         return this.#flush(nowMs)
       case 'wake':
         return this.#wake(nowMs)
       case 'leave':
-        this.#flush(nowMs) // Sends what was queued in the same microtask.
+        this.#flush(nowMs, FINAL_MESSAGES) // Sends what was queued in the same microtask, or held back by the window.
         this.#socket.close()
         return this.#ended('left')
       default:
@@ -277,7 +278,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   /**
    * A room has no timers, so its members send `sweep` requests to make it remove members that have gone silent. The request replaces a ping
    * and therefore adds no cost. Like a ping, the request bypasses the send queue. The queue leaves enough of the rate limit unused to allow
-   * for that. We also sweep while a ping is unanswered, because the send window could not tell two pongs apart.
+   * for that. While a ping is unanswered, we always sweep instead of pinging again, because the send window could not tell two pongs apart.
    */
   #sweep(socket: number): boolean {
     const others = this.roster.present
@@ -428,7 +429,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#emit({ kind: 'throttled' })
   }
 
-  #flush(nowMs: number): void {
+  /** Sends the queued frames that the rate limits allow. It may exceed the send window by `extraMessages`. */
+  #flush(nowMs: number, extraMessages = 0): void {
     const { socket } = this.#socket
     if (socket === undefined) return
     const isSending = (this.#sendAtMs ?? Number.POSITIVE_INFINITY) <= nowMs
@@ -437,7 +439,11 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       this.#sendUrgently({ kind: 'sweep' })
       this.#socket.pinged(nowMs)
     }
-    for (const message of this.outgoing.take(this.roster.present + 1, nowMs, this.#window.available)) {
+    for (const message of this.outgoing.take(
+      this.roster.present + 1,
+      nowMs,
+      this.#window.available + extraMessages,
+    )) {
       this.#window.messageSent()
       this.#emit({ kind: 'sendMessage', socket, message })
       if (nowMs - this.#receivedAtMs > REPLY_MS) this.#socket.sent(nowMs)

@@ -1,6 +1,6 @@
 // Queues frames for a room. It batches them into messages, sends urgent ones first, and stays within the room's rate
 // limits. The room therefore refuses nothing, unless the network delivers several seconds' worth of messages at once.
-// send-window.ts limits how many those can be.
+// The send window (send-window.ts) limits the size of such a backlog.
 
 import { Queue } from '../../base/queue.ts'
 import { FULL, type Rate, take } from '../../base/token-bucket.ts'

@@ -4,9 +4,13 @@
 // large ones and then arrive all at once, which looks like flooding. The pile is mostly in buffers that a page cannot see, so we measure it
 // with pings: a pong confirms that everything before its ping has arrived. While the window is full, frames wait in the send queue, which
 // later packs them into a few batches.
+//
+// This relies on the platform answering every ping on an open socket. A lost pong would keep the window closed until the next reconnect.
 
 /** This is below the room's `REFUSALS_BURST`, so the socket stays open even if the room refuses a whole window. */
 export const WINDOW_MESSAGES = 200
+/** A client that is leaving cannot wait for a pong, so it may send this many further messages. The sum is still below `REFUSALS_BURST`. */
+export const FINAL_MESSAGES = 40
 
 export class SendWindow {
   #unconfirmed = 0

@@ -269,7 +269,11 @@ describe('the send window', () => {
     }
   })
 
-  it('stays present with sweeps while a ping is unanswered', () => {
+  it.each(['leave', 'pageHidden'] as const)('does not hold back the last frames on %s', (kind) => {
+    expect(sendIntoBacklog(joined(1), 500).give({ kind }).sent('broadcast')).toHaveLength(500)
+  })
+
+  it('makes the client send sweeps instead of further pings while a ping is unanswered', () => {
     const scene = sendIntoBacklog(joined(), 2_000)
     expect(scene.texts).toHaveLength(1)
     expect(scene.sent('sweep').length).toBeGreaterThanOrEqual(3)
