@@ -57,6 +57,8 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
   readonly frames: Frame[] = []
   readonly here = new Set<string>()
   joinMetadata: Uint8Array | undefined
+  /** The socket on which the client has entered the room, until that socket is lost. */
+  #enteredSocket: number | undefined
 
   constructor(config: Partial<RoomClientConfig> = {}) {
     super(
@@ -92,7 +94,7 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
         return
       case 'sendMessage':
         if (effect.socket !== this.socket) throw new Error('sent on a closed socket')
-        if (this.machine.state !== 'joined' && this.machine.state !== 'ended') {
+        if (effect.socket !== this.#enteredSocket) {
           throw new Error('the client sent a frame before it had the welcome and the whole roster')
         }
         for (const frame of framesOf(effect.message)) this.frames.push(decode(frame))
@@ -118,7 +120,11 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
       case 'received':
         this.told.push(`heard ${effect.as} ${effect.from.peer[0]}`)
         return
+      case 'interrupted':
+        this.#enteredSocket = undefined
+        return
       case 'entered':
+        this.#enteredSocket = this.socket
         this.told.push(`entered${effect.again ? ' again' : ''}${effect.greeted ? ', greeted' : ''}`)
         return
       case 'ended':
