@@ -232,7 +232,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'wake':
         return this.#wake(nowMs)
       case 'leave':
-        this.#flush(nowMs, FINAL_MESSAGES) // Sends what was queued in the same microtask, or held back by the window.
+        this.#flush(nowMs, FINAL_MESSAGES) // Sends the queued frames, as far as the rate limits allow.
         this.#socket.close()
         return this.#ended('left')
       default:

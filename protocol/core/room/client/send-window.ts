@@ -5,7 +5,7 @@
 // with pings: a pong confirms that everything before its ping has arrived. While the window is full, frames wait in the send queue, which
 // later packs them into a few batches.
 //
-// This relies on the platform answering every ping on an open socket. A lost pong would keep the window closed until the next reconnect.
+// This relies on the platform answering every ping on an open socket. A lost pong would keep the window closed for as long as the socket lives.
 
 /** This is below the room's `REFUSALS_BURST`, so the socket stays open even if the room refuses a whole window. */
 export const WINDOW_MESSAGES = 200
