@@ -100,7 +100,8 @@ describe('a client with a malicious mailbox', () => {
     }
     bob.box.ownerSocket?.envelopes([...touched, item])
     await takes(bob.box, 5)
-    expect(bob.messages()).toEqual(['said 1'])
+    // The client acknowledges an envelope once it has stored the message, and delivers it afterwards.
+    await expect.poll(bob.messages).toEqual(['said 1'])
     expect(Object.values(dropsOf(bob)).reduce((sum, n) => sum + n, 0)).toBe(4)
   })
 
