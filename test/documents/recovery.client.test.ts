@@ -1,6 +1,7 @@
 // Tests how documents recover when the token endpoint fails or refuses a request, and that calls respect their timeouts.
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
+import { failImportsOf } from '../support/failing-import.ts'
 import { clientOf } from '../../client/core/client.ts'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { listDocuments, openDocument } from '../../client/documents/index.ts'
@@ -60,13 +61,11 @@ it('a document reports why the edge refused it, and does not retry', async () =>
 })
 
 it('a document retries importing its code after a failed load', async () => {
-  const path = '../../client/core/edge/pass-request.ts'
-  vi.doMock(path, () => Promise.reject(new TypeError('Failed to fetch dynamically imported module')))
-  onTestFinished(() => vi.doUnmock(path))
+  const restoreImports = failImportsOf('client/core/edge/pass-request.ts')
   const document = await openDocument(await openClient(edge.url, withAccess({})), 'notes')
   const invite = () => document.members.invite('read', { timeoutMs: 20 }).catch(String)
   await expect.poll(invite).toContain('a part of the client did not load')
-  vi.doUnmock(path)
+  restoreImports()
   await synced(document)
 })
 

@@ -4,12 +4,13 @@
 // browser.ts).
 
 import { readFileSync } from 'node:fs'
+import type { RegisterHooksOptions } from 'node:module'
 import type { Plugin as BundlerPlugin } from 'esbuild'
-import type { Plugin } from 'vitest/config'
+import type { Plugin } from 'rolldown'
 
 const BITS = 4
 const NAME = `node ids of ${BITS} bits`
-const FILE = /\/protocol\/dht\/mesh\/crypto\/node-id\.ts$/
+const FILE = /mesh[\\/]crypto[\\/]node-id\.ts$/
 
 function cheapened(code: string): string {
   const cheap = code.replace(/(DHT_NODE_PROOF_OF_WORK_BITS = )\d+/, `$1${BITS}`)
@@ -28,9 +29,16 @@ export const cheapNodeIdsBundled: BundlerPlugin = {
   },
 }
 
-/** The plugin for clients that run in the test process. */
+/** The module hooks for clients that run in the test process. */
+export const cheapNodeIdsInProcess: RegisterHooksOptions = {
+  load(url, context, nextLoad) {
+    const loaded = nextLoad(url, context)
+    return FILE.test(url) ? { ...loaded, source: cheapened(String(loaded.source)) } : loaded
+  },
+}
+
+/** The plugin for the dashboard's bundle. */
 export const cheapNodeIds: Plugin = {
   name: NAME,
-  enforce: 'pre',
   transform: (code, id) => (FILE.test(id) ? cheapened(code) : undefined),
 }

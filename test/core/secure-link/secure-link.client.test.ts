@@ -1,6 +1,7 @@
 // Tests link encryption as a page uses it, including floods, impostors and the deletion of old keys.
 
 import { afterEach, describe, expect, it, vi } from 'vitest'
+import { failImportsOf } from '../../support/failing-import.ts'
 import type { Path } from '../../../client/core/base/path.ts'
 import {
   OPENING_BYTES_MAX,
@@ -53,15 +54,14 @@ describe('link encryption', () => {
   })
 
   it('retries a key update if the module for key updates failed to load the first time', async () => {
-    const path = '../../../client/core/link/later-keys.ts'
     vi.useFakeTimers({ toFake: ['performance'] })
     const { alice } = await connected()
     const offers = vi.spyOn(KeyUpdater.prototype, 'offerIfDue')
-    vi.doMock(path, () => Promise.reject(new TypeError('Failed to fetch dynamically imported module')))
+    const restoreImports = failImportsOf('client/core/link/later-keys.ts')
     vi.advanceTimersByTime(REKEY_MS)
     alice.link.transmit('relay', 'control', [frame('one')])
     await expect.poll(() => alice.drops).toContain('stale')
-    vi.doUnmock(path)
+    restoreImports()
     vi.advanceTimersByTime(REKEY_MS)
     alice.link.transmit('relay', 'control', [frame('two')])
     await expect.poll(() => offers).toHaveBeenCalled()
