@@ -42,14 +42,17 @@ function isExecutable(path) {
   }
 }
 
-/** @returns {Promise<string | undefined>} the path of Playwright's browser, whether or not it is installed */
+/** @returns {Promise<string | undefined>} the path of Playwright's browser, if it can be started */
 async function playwrightBrowser() {
-  try {
-    const { chromium } = await import('playwright-core')
-    return chromium.executablePath()
-  } catch {
+  const { chromium } = await import('playwright-core')
+  const path = chromium.executablePath()
+  if (!isExecutable(path)) {
     return undefined
   }
+
+  // On Linux, Playwright downloads the browser without the system libraries that it needs.
+  const canStart = process.platform !== 'linux' || spawnSync(path, ['--version']).status === 0
+  return canStart ? path : undefined
 }
 
 /**
@@ -65,7 +68,7 @@ export async function findBrowser() {
   }
   const platform = process.platform
   const usual = platform === 'darwin' || platform === 'win32' ? CANDIDATES[platform] : CANDIDATES.linux
-  return [...usual, await playwrightBrowser()].find(isExecutable)
+  return usual.find(isExecutable) ?? (await playwrightBrowser())
 }
 
 /**
@@ -106,8 +109,14 @@ function fromDebian(say) {
 function fromPlaywright(say) {
   say('playwright-core install chromium')
   const cli = join(root, 'node_modules', 'playwright-core', 'cli.js')
-  spawnSync(process.execPath, [cli, 'install', 'chromium'], {
-    stdio: ['ignore', 2, 2],
+  const { status, error, stdout, stderr } = spawnSync(process.execPath, [cli, 'install', '--no-shell', 'chromium'], {
+    stdio: ['ignore', process.stderr.isTTY ? 2 : 'pipe', 'pipe'],
+    encoding: 'utf8',
     timeout: DOWNLOAD_MS_MAX,
   })
+
+  // Playwright prints a stack trace for each of its attempts, and the first line has the cause.
+  if (status !== 0) {
+    say(`the download failed: ${error?.message ?? (stderr || stdout || '').trim().split('\n', 1)[0]}`)
+  }
 }

@@ -141,7 +141,8 @@ async function ensureBrowser() {
   if (found !== undefined) return
   say('no Chromium found: installing one for the browser tests')
   const problem = await installBrowser(say)
-  if (problem !== undefined) fail(problem)
+  // Most tests need no browser, and the summary of `npm test` names those that do.
+  if (problem !== undefined) say(problem)
 }
 
 if (Number(process.versions.node.split('.')[0]) < 20)

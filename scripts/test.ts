@@ -1,112 +1,166 @@
-// `npm test` runs the repository's checks, cheapest first, and stops at the first failure. `npm test -- --all` adds the tests tagged
-// `slow`, as CI does. `npm run check` is the quick version: lint, types, the machine tests, and the edge and client tests of the features
-// that changed since the branch left main.
-//
-// The last line of output is always `N passed, N failed`, because CI parses it. A failed step other than a test counts as one failure.
+// `npm test` checks lint and types, and then runs one of the suites in test/suites.ts. Nothing is
+// retried. The summary contains the line `N passed, N failed`, which CI systems read.
 
 import { spawnSync } from 'node:child_process'
-import { globSync, mkdirSync, readFileSync, rmSync } from 'node:fs'
-import { availableParallelism } from 'node:os'
-import { join } from 'node:path'
-import { missingPlatforms } from '../test/support/platforms/programs.ts'
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join, relative, resolve } from 'node:path'
+import { parseArgs } from 'node:util'
+import { SUITES } from '../test/suites.ts'
+import { REQUIREMENTS } from '../test/support/requirements.ts'
 import { dist, root } from './paths.ts'
+import { formatDuration, Progress } from './test/progress.ts'
+import {
+  countTests,
+  describeFailures,
+  describeSkips,
+  EMPTY_RESULT,
+  type FileResult,
+  failedFiles,
+  failUndeclaredSkips,
+} from './test/results.ts'
+import { runVitest } from './test/run-vitest.ts'
 
-const report = join(dist, 'test-report.json')
-const isQuick = process.argv.includes('--quick')
+const USAGE = `npm test                   Lint, types, and a selection of tests for every feature
+npm test -- --integration  The further tests that CI runs
+npm test -- --all          Everything, with all random cases
+npm test -- PATH…          Only the tests in these files or folders
+npm test -- --strict       Also fail if a test is skipped for an undeclared reason`
 
-interface Report {
-  readonly numPassedTests: number
-  readonly numFailedTests: number
-  readonly testResults: readonly {
-    readonly assertionResults: readonly {
-      readonly fullName: string
-      readonly status: string
-      readonly failureMessages: readonly string[] | null
-    }[]
-  }[]
+const LOG = 'dist/test.log'
+
+function refuse(problem: string): never {
+  console.error(`${problem}\n\n${USAGE}`)
+  process.exit(2)
 }
 
-function run(command: string, args: readonly string[]): boolean {
-  const env = { ...process.env, WRANGLER_SEND_METRICS: 'false', WRANGLER_HIDE_BANNER: 'true' }
-  const shell = process.platform === 'win32'
-  return spawnSync(command, args, { cwd: root, stdio: 'inherit', env, shell }).status === 0
+function readArguments() {
+  const flag = { type: 'boolean', default: false } as const
+  try {
+    const options = { all: flag, integration: flag, strict: flag, help: flag }
+    return parseArgs({ options, allowPositionals: true })
+  } catch (error) {
+    return refuse((error as Error).message)
+  }
 }
 
-/** Returns the file names that a git command prints, or an empty list if there is no repository or no main branch. */
-function git(...args: string[]): readonly string[] {
-  return spawnSync('git', args, { cwd: root, encoding: 'utf8' }).stdout.split('\n').filter(Boolean)
+const { values: flags, positionals: paths } = readArguments()
+
+function selectFiles(): readonly string[] {
+  if (paths.length > 0) {
+    return [...new Set(paths.flatMap(findTestsAt))]
+  }
+  if (flags.all) {
+    return SUITES.all
+  }
+  return flags.integration ? SUITES.integration : SUITES.standard
 }
 
-/** Returns the state machine tests, plus the edge and client tests of the features that changed. */
-function quickTests(): readonly string[] {
-  const [base = 'HEAD'] = git('merge-base', 'HEAD', 'main')
-  const changed = [...git('diff', '--name-only', base), ...git('ls-files', '--others', '--exclude-standard')]
-  // The second segment of a path names the feature, as in client/mail/outbox.ts. Shorter paths, such as client/index.ts, are ignored.
-  const code = changed.map((path) => path.split('/')).filter(([, , file]) => file !== undefined)
-  const features = new Set(code.map(([, feature]) => feature))
-  return globSync('test/**/*.test.ts', { cwd: root, exclude: ['**/node_modules'] }).filter((path) => {
-    const [, suffix] = /\.(\w+)\.test\.ts$/.exec(path) ?? []
-    if (suffix === undefined) return true
-    return (suffix === 'edge' || suffix === 'client') && features.has(path.split(/[\\/]/)[1])
-  })
+function findTestsAt(path: string): string[] {
+  const wanted = relative(root, resolve(root, path)).replaceAll('\\', '/')
+  const files = SUITES.all.filter((file) => file === wanted || file.startsWith(`${wanted}/`))
+  return files.length > 0 ? files : refuse(`There are no tests at ${path}.`)
 }
 
-function runTests(): boolean {
-  const files = isQuick ? quickTests() : []
-  // Slow tests start many pages and processes. With more workers than cores, they time out.
-  const all = [`--maxWorkers=${Math.min(5, availableParallelism())}`]
-  // The recipes are left out as a project, because even skipping their tests would install their libraries.
-  const selection = process.argv.includes('--all') ? all : ['--tagsFilter=!slow', '--project=!recipes']
-  const reporters = ['--reporter=dot', '--reporter=json', `--outputFile.json=${report}`]
-  return run('vitest', ['run', ...files, ...selection, ...reporters])
+function printStep(name: string, hasPassed: boolean, startedMs: number): void {
+  const duration = formatDuration(performance.now() - startedMs)
+  console.log(`${hasPassed ? 'ok  ' : 'FAIL'} ${name}, ${duration}`)
 }
 
-// Without this flag, Biome would write colour codes to log files.
-const colors = process.stdout.isTTY ? '--colors=force' : '--colors=off'
-const steps: Record<string, () => boolean> = {
-  lint: () => run('biome', ['ci', colors]),
-  types: () => run('node', ['scripts/typecheck.ts']),
-  tests: runTests,
+/** Runs the npm script of this name, and ends the run if it fails. */
+function runCheck(name: 'lint' | 'typecheck', args: readonly string[] = []): void {
+  const startedMs = performance.now()
+  const options = { cwd: root, stdio: 'inherit' } as const
+  const { status } = spawnSync(process.execPath, [`scripts/${name}.ts`, ...args], options)
+  printStep(name, status === 0, startedMs)
+
+  if (status !== 0) {
+    console.log('\n0 passed, 1 failed')
+    printRepeatCommand(`npm run ${name}`, args)
+    process.exit(1)
+  }
 }
-if (!isQuick) steps.deploy = () => run('npm', ['run', 'deploy', '--', '--dry-run'])
+
+function printRepeatCommand(command: string, args: readonly string[]): void {
+  const words = args.length > 0 ? [command, '--', ...args] : [command]
+  console.log(`\nTo repeat what failed:\n${words.join(' ')}`)
+}
+
+function printFailures({ file = 'Vitest', failures, output }: FileResult): void {
+  for (const { title, details } of failures) {
+    console.log(`\nFAILED ${file}: ${title}\n${details}\n`)
+  }
+  if (output !== '') {
+    console.log(`The last output of ${file}:\n${output}\n`)
+  }
+}
+
+async function runTests(files: readonly string[]): Promise<FileResult[]> {
+  const startedMs = performance.now()
+  const progress = new Progress(files.length)
+  const results: FileResult[] = []
+
+  function onResult(reported: FileResult): void {
+    const result = flags.strict ? failUndeclaredSkips(reported) : reported
+    results.push(result)
+    progress.clear()
+    printFailures(result)
+    progress.update(results)
+  }
+
+  const lacksBrowser = (file: string) =>
+    file.endsWith('.browser.test.ts') && !REQUIREMENTS.Chromium.isMet
+  for (const file of files.filter(lacksBrowser)) {
+    onResult({ ...EMPTY_RESULT, file, skips: [{ title: 'all tests', missing: 'Chromium' }] })
+  }
+
+  const runnable = files.filter((file) => !lacksBrowser(file))
+  if (runnable.length > 0) {
+    progress.update(results)
+    const cases = flags.all ? 'all' : 'sample'
+    await runVitest({ files: runnable, cases, logPath: join(root, LOG), onResult })
+  }
+
+  progress.clear()
+  printStep('tests', countTests(results).failed === 0, startedMs)
+  return results
+}
+
+function printSummary(results: readonly FileResult[]): void {
+  const { passed, failed } = countTests(results)
+  const lines = [
+    ...describeSkips(results),
+    ...describeFailures(results),
+    `The run took ${formatDuration(performance.now())}, and its log is ${LOG}.`,
+    `${passed} passed, ${failed} failed`,
+  ]
+  console.log(`\n${lines.join('\n')}`)
+
+  if (failed > 0) {
+    const sameFlags = process.argv.slice(2).filter((word) => word.startsWith('--'))
+    printRepeatCommand('npm test', [...sameFlags, ...(failedFiles(results) ?? paths)])
+  }
+}
+
+if (flags.help) {
+  console.log(USAGE)
+  process.exit(0)
+}
+
+// Without a handler, this signal would skip the exit listener that stops Vitest.
+process.once('SIGTERM', () => process.exit(143))
+
+const files = selectFiles()
+const hint = flags.all || paths.length > 0 ? '' : ' `npm test -- --all` runs them all.'
+console.log(`Running ${files.length} of ${SUITES.all.length} test files.${hint}`)
+
+if (paths.length === 0) {
+  runCheck('lint')
+  runCheck('typecheck', flags.all || flags.integration ? ['--all'] : [])
+}
 
 mkdirSync(dist, { recursive: true })
-rmSync(report, { force: true })
-const seconds = (sinceMs: number) => `${((performance.now() - sinceMs) / 1000).toFixed(1)} s`
-const startedMs = performance.now()
-const summary: string[] = []
-let isGood = true
-for (const [name, step] of Object.entries(steps)) {
-  const stepStartedMs = performance.now()
-  console.log(`\n── ${name}`)
-  isGood = step()
-  summary.push(`${isGood ? 'ok  ' : 'FAIL'} ${name.padEnd(10)} ${seconds(stepStartedMs)}`)
-  if (!isGood) break
-}
+const results = await runTests(files)
+writeFileSync(join(dist, 'test-report.json'), JSON.stringify(results, undefined, 2))
 
-let results: Report = { numPassedTests: 0, numFailedTests: 0, testResults: [] }
-try {
-  results = JSON.parse(readFileSync(report, 'utf8'))
-} catch {
-  // Vitest failed before running any test.
-}
-for (const { fullName, status, failureMessages } of results.testResults.flatMap(
-  (file) => file.assertionResults,
-))
-  if (failureMessages?.[0] !== undefined) {
-    const outcome = status === 'passed' ? 'passed when tried again' : 'FAILED'
-    const line = `${outcome}: ${fullName}\n     ${failureMessages[0].split('\n')[0]}`
-    // Failures come last, because a CI may keep only the end of the log.
-    if (status === 'passed') summary.unshift(line)
-    else summary.push(line)
-  }
-const missing = isQuick ? [] : await missingPlatforms()
-if (missing.length > 0)
-  summary.unshift(
-    `skipped: the conformance suite in ${new Intl.ListFormat('en').format(missing)} (not installed)`,
-    '     `npm run install:platforms` installs what is missing, and `npm test -- --all` runs the suite.',
-  )
-console.log(`\n${summary.join('\n')}\n     ${'all'.padEnd(10)} ${seconds(startedMs)}`)
-const failed = isGood ? results.numFailedTests : Math.max(1, results.numFailedTests)
-console.log(`${results.numPassedTests} passed, ${failed} failed`)
-process.exit(isGood ? 0 : 1)
+printSummary(results)
+process.exitCode = countTests(results).failed > 0 ? 1 : 0

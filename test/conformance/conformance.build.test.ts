@@ -4,6 +4,7 @@
 // @module-tag slow
 
 import { afterAll, afterEach, beforeAll, describe, expect, inject, it, onTestFinished } from 'vitest'
+import { needs } from '../support/requirements.ts'
 import type { PeerId } from '../../client/index.ts'
 import {
   type BrowserName,
@@ -65,7 +66,7 @@ it('uses every entry point of the package', () => {
 })
 
 for (const { platform, partner } of PAIRS)
-  describe.skipIf(missing.includes(platform))(`${platform} with ${partner}`, () => {
+  describe(`${platform} with ${partner}`, needs(platform), () => {
     let ada: Peer
     let bob: Peer
     let adaId: PeerId

@@ -4,16 +4,16 @@
 // @module-tag slow
 
 import type { Page } from 'playwright-core'
+import { needs, REQUIREMENTS } from '../support/requirements.ts'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { createToken } from '../../client/token.ts'
 import { TestBrowser } from '../support/browser.ts'
 import type { LocalEdge } from '../support/local-edge.ts'
 import { type Mapping, StunServer } from '../support/stun-server.ts'
-import { findTurnServer, TURN_SECRET, TurnServer } from '../support/turn-server.ts'
+import { TURN_SECRET, TurnServer } from '../support/turn-server.ts'
 import { controlsOf, faintTexts, tabOrder } from './accessibility.ts'
 import { startEdgeWithDashboard } from './edge-with-dashboard.ts'
 
-const lacking = findTurnServer() === undefined ? ' (not run: there is no turnserver on this machine)' : ''
 
 let edge: LocalEdge
 let turn: TurnServer | undefined
@@ -23,7 +23,7 @@ let stun: StunServer[] = []
 let shared: Page | undefined
 
 beforeAll(async () => {
-  turn = lacking === '' ? await TurnServer.start() : undefined
+  turn = REQUIREMENTS.coturn.isMet ? await TurnServer.start() : undefined
   const vars = turn === undefined ? {} : { TURN_URLS: turn.url, TURN_SECRET }
   ;[edge, browser] = await Promise.all([
     startEdgeWithDashboard({ ICE_SERVERS: '[]', ...vars }),
@@ -220,7 +220,7 @@ describe('doctor', () => {
     expect(all).not.toMatch(/[\w-]{60,}/) // a pass or a key
   })
 
-  it.skipIf(lacking !== '')(`sends itself a message through TURN${lacking}`, async () => {
+  it('sends itself a message through TURN', needs('coturn'), async () => {
     const page = await examine({ turn: true })
     const { state, text } = await finding(page, 'turn')
     expect([state, text]).toEqual(['ok', expect.stringMatching(/A message through it took \d+ ms/)])

@@ -1,18 +1,30 @@
 // Runs the real build in a copy of the repository with all features removed. The test fails if a build script, the CLI or the dashboard
-// depends on a feature. The other removal tests delete the features one by one.
+// depends on a feature. architecture.test.ts checks which features may import each other.
 
 // @module-tag slow
 
-import { spawnSync } from 'node:child_process'
-import { cpSync, existsSync, rmSync } from 'node:fs'
+import { execFile, spawnSync } from 'node:child_process'
+import { LocalEdge } from '../support/local-edge.ts'
+import { cpSync, existsSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { promisify } from 'node:util'
 import { expect, it, onTestFinished } from 'vitest'
 import { root } from '../../scripts/paths.ts'
 import { copyWithout, featuresOf } from './copy-without.ts'
 
 const LAYERS = ['cli', 'client', 'workers', 'durable-objects']
 
-it('builds the client, the CLI, the edge and the dashboard with all features removed', () => {
+const CHAT = `
+import { connect } from './dist/client/index.js'
+const [ada, bob] = [await connect(process.argv[2]), await connect(process.argv[2])]
+const room = await bob.join('room')
+const received = new Promise((resolve) => room.channel('chat').on('message', resolve))
+await (await ada.join('room')).channel('chat').send('hello')
+console.log(await received)
+await Promise.all([ada.close(), bob.close()])
+`
+
+it('builds the package and carries a message with all features removed', async () => {
   const copy = copyWithout(featuresOf(LAYERS), LAYERS)
   onTestFinished(() => rmSync(copy, { recursive: true, force: true }))
   for (const name of ['dashboard', 'scripts', 'tsconfig.build.json'])
@@ -23,4 +35,10 @@ it('builds the client, the CLI, the edge and the dashboard with all features rem
   expect(status, stdout + stderr).toBe(0)
   for (const file of ['client/index.js', 'client/index.d.ts', 'cli/index.js', 'edge/index.js'])
     expect(existsSync(join(copy, 'dist', file)), file).toBe(true)
+
+  const edge = await LocalEdge.start({ repository: copy })
+  onTestFinished(() => edge.stop())
+  writeFileSync(join(copy, 'chat.js'), CHAT)
+  const chat = await promisify(execFile)(process.execPath, ['chat.js', edge.url], options)
+  expect(chat.stdout).toBe('hello\n')
 })

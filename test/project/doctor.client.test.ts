@@ -1,11 +1,12 @@
 // Tests what `npx waypost doctor` reports about edges and networks.
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
+import { needs } from '../support/requirements.ts'
 import { doctor, type Venue } from '../../cli/doctor.ts'
 import { createToken } from '../../client/token.ts'
 import { freePort, LocalEdge } from '../support/local-edge.ts'
 import { type Mapping, StunServer } from '../support/stun-server.ts'
-import { findTurnServer, TURN_SECRET, TurnServer } from '../support/turn-server.ts'
+import { TURN_SECRET, TurnServer } from '../support/turn-server.ts'
 
 const BEHIND_NAT: Mapping = { address: '198.51.100.1', port: 4000 }
 
@@ -41,8 +42,7 @@ it('the doctor sends a message through the edge and reports the NAT type', async
   expect(output).toContain('Peers can connect from here.')
 })
 
-const lacking = findTurnServer() === undefined ? ' (not run: there is no turnserver on this machine)' : ''
-it.skipIf(lacking !== '')(`the doctor tests the credentials of a TURN server${lacking}`, async () => {
+it('the doctor tests the credentials of a TURN server', needs('coturn'), async () => {
   const server = await TurnServer.start()
   try {
     for (const [secret, state] of [

@@ -10,7 +10,7 @@ import { createTestHarness } from 'wrangler'
 import { root } from '../../scripts/paths.ts'
 import { ExampleApp } from '../examples/example-app.ts'
 import { TEST_SECRET } from '../support/passes.ts'
-import { exists, readJson } from './repository-files.ts'
+import { readJson } from './repository-files.ts'
 import { importsOf, parse } from './source.ts'
 
 const DEPENDENCIES = Object.keys(readJson('package.json').dependencies).sort()
@@ -47,7 +47,7 @@ function checkTypes(folder: string, file: string, own: object = {}): void {
   expect(checked.status).toBe(0)
 }
 
-describe.skipIf(!exists('client/index.ts'))('the package', () => {
+describe('the package', () => {
   const { files, tarball } = inject('packed')
   let consumer = ''
 
@@ -124,7 +124,7 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
     checkTypes(consumer, 'use.ts')
   })
 
-  it.skipIf(!exists('client/compute'))('can be bundled by Vite into a page with a Web Worker', async () => {
+  it('can be bundled by Vite into a page with a Web Worker', async () => {
     const app = new ExampleApp('chat')
     onTestFinished(() => app.remove())
     app.write('tasks.ts', `import { serve } from 'waypost/compute/worker'\nserve({ double: (n) => 2 * n })`)

@@ -4,6 +4,7 @@
 // @module-tag slow
 
 import { execFile, spawn } from 'node:child_process'
+import { needs } from '../support/requirements.ts'
 import { once } from 'node:events'
 import {
   closeSync,
@@ -106,8 +107,9 @@ it('serves the site, keeps its secrets and data when it is killed, and stops cle
   await expect(fetch(edge.url)).rejects.toThrow()
 })
 
-it.runIf(process.platform === 'linux')(
+it(
   'removes empty databases, but none that is open or has data',
+  needs('Linux'),
   async () => {
     await using edge = await serve()
     const isStoredAt = await store(edge.url, 'sweep')
@@ -143,8 +145,9 @@ it.runIf(process.platform === 'linux')(
   },
 )
 
-it.runIf(process.platform === 'linux')(
+it(
   'refuses to start beside the workerd of a command that was killed',
+  needs('Linux'),
   async () => {
     await using edge = await serve()
     process.kill(edge.pid, 'SIGKILL')
@@ -286,8 +289,9 @@ function runUntilTestEnds(program: string, ...args: string[]): void {
   })
 }
 
-it.runIf(['caddy', 'turnserver', 'curl'].every((name) => findProgram(name)))(
+it(
   'works behind Caddy and with coturn, as documented',
+  needs('Caddy', 'coturn', 'curl'),
   async () => {
     const [tlsPort, turnPort] = [await freePort(), await freePort()]
     const origin = `https://app.example.org:${tlsPort}`
@@ -350,9 +354,9 @@ it.runIf(['caddy', 'turnserver', 'curl'].every((name) => findProgram(name)))(
   },
 )
 
-it.runIf(['caddy', 'weed'].every((name) => findProgram(name)))(
+it(
   'moves into a cluster behind Caddy, and out again after a node and its disk are lost',
-  { timeout: 300_000 },
+  { ...needs('Caddy', 'SeaweedFS'), timeout: 300_000 },
   async () => {
     const bucket = await startBucket(join(app.folder, 'bucket.log'))
     onTestFinished(bucket.stop)

@@ -2,17 +2,12 @@
 // expire, so `endExpired` imitates stricter servers.
 
 import { type ChildProcess, spawn } from 'node:child_process'
-import { existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { findProgram } from './platforms/programs.ts'
+import { mkdtempSync, rmSync } from 'node:fs'
 import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
-import { delimiter, join } from 'node:path'
+import { join } from 'node:path'
 import { freePort } from './local-edge.ts'
-
-/** Returns the path of coturn's `turnserver` program, or undefined if it is not installed. */
-export function findTurnServer(): string | undefined {
-  const folders = [...(process.env.PATH ?? '').split(delimiter), '/usr/bin', '/usr/local/bin']
-  return folders.map((folder) => join(folder, 'turnserver')).find((path) => existsSync(path))
-}
 
 export const TURN_SECRET = 'of-no-deployment'
 const PASSWORD = 'on-this-machine'
@@ -61,7 +56,7 @@ export class TurnServer {
   }
 
   static async start(): Promise<TurnServer> {
-    const path = findTurnServer()
+    const path = findProgram('turnserver')
     if (path === undefined) throw new Error('the turnserver program is not installed')
     const server = new TurnServer(path, await freePort(), await freePort())
     const untilMs = Date.now() + 20_000

@@ -1,7 +1,8 @@
-// Runs the public Wycheproof test vectors for each primitive. They are read from a folder beside the project, and the
-// tests are skipped if it is missing. suite.test.ts compares the implementations with each other.
+// Runs the public Wycheproof test vectors for each primitive. They are read from the folder
+// that WAYPOST_VECTORS names. suite.test.ts compares the implementations with each other.
 
-import { existsSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
+import { needs, VECTORS_FOLDER } from '../../support/requirements.ts'
 import { join } from 'node:path'
 import { ml_dsa65 } from '@noble/post-quantum/ml-dsa.js'
 import { beforeAll, describe, expect, it } from 'vitest'
@@ -9,24 +10,21 @@ import { concat } from '../../../protocol/core/base/bytes.ts'
 import { nobleLattice } from '../../../protocol/core/crypto/noble.ts'
 import { pureHash } from '../../../protocol/core/crypto/noble-classical.ts'
 import type { Backend, Suite } from '../../../protocol/core/crypto/suite.ts'
-import { root } from '../../../scripts/paths.ts'
 import { BACKENDS, suiteOf } from './suites.ts'
 
-const folder = join(root, '..', 'shared', 'vectors')
-const present = existsSync(folder)
 const hex = (text = '') => Uint8Array.from(Buffer.from(text, 'hex'))
 
 type Case = Record<string, string> & { result: string; tcId: number; flags?: string[] }
 type Group = Record<string, string> & { tests: Case[] }
 
 function cases(file: string): { group: Group; test: Case }[] {
-  const { testGroups } = JSON.parse(readFileSync(join(folder, 'wycheproof', `${file}.json`), 'utf8')) as {
+  const { testGroups } = JSON.parse(readFileSync(join(VECTORS_FOLDER, 'wycheproof', `${file}.json`), 'utf8')) as {
     testGroups: Group[]
   }
   return testGroups.flatMap((group) => group.tests.map((test) => ({ group, test })))
 }
 
-describe.skipIf(!present)('public test vectors (skipped if their folder is missing)', () => {
+describe('public test vectors', needs('the public test vectors'), () => {
   const suites = {} as Record<Backend, Suite>
   beforeAll(async () => {
     for (const backend of BACKENDS) suites[backend] = await suiteOf(backend)

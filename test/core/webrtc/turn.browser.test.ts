@@ -4,6 +4,7 @@
 // @module-tag slow
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { needs } from '../../support/requirements.ts'
 import type { ConnectOptions } from '../../../client/index.ts'
 import { coturnServer } from '../../../workers/core/turn/provider.ts'
 import { TestBrowser } from '../../support/browser.ts'
@@ -12,12 +13,11 @@ import { type EdgeVars, freePort, LocalEdge } from '../../support/local-edge.ts'
 import { areLinked, PageClient } from '../../support/page-client.ts'
 import { slowUdp } from '../../support/slow-udp.ts'
 import { StunServer } from '../../support/stun-server.ts'
-import { findTurnServer, TURN_SECRET, TurnServer } from '../../support/turn-server.ts'
+import { TURN_SECRET, TurnServer } from '../../support/turn-server.ts'
 
 const LIFETIME_MS = 6_000
 /** Maximum gap in delivery while ICE restarts and the old credentials expire. */
 const SILENCE_MS_MAX = 6_000
-const lacking = findTurnServer() === undefined ? ' (not run: there is no turnserver on this machine)' : ''
 
 let browser: TestBrowser
 let edge: LocalEdge
@@ -121,7 +121,7 @@ async function endCounting(alice: PageClient, bob: PageClient) {
   return { count, ...got }
 }
 
-describe.skipIf(lacking !== '')(`with a real TURN server${lacking}`, () => {
+describe('with a real TURN server', needs('coturn'), () => {
   let turn: TurnServer
   const vars = () => ({ TURN_URLS: turn.url, TURN_SECRET, TURN_LIFETIME_MS: LIFETIME_MS })
 

@@ -1,20 +1,20 @@
-// Checks our cipher suite against the public HPKE-PQ test vectors. The vectors are in a folder next to the project, and the test is skipped
-// if that folder is missing.
+// Checks our cipher suite against the public HPKE-PQ test vectors. They are read from the folder
+// that WAYPOST_VECTORS names.
 
-import { existsSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
+import { needs, VECTORS_FOLDER } from '../../support/requirements.ts'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { schedule } from '../../../protocol/core/crypto/hpke.ts'
-import { root } from '../../../scripts/paths.ts'
 import { BACKENDS, suiteOf } from '../../core/crypto/suites.ts'
 
-const folder = join(root, '..', 'shared', 'vectors')
 const hex = (text = '') => Uint8Array.from(Buffer.from(text, 'hex'))
 
-it.skipIf(!existsSync(folder)).each(BACKENDS)(
+it.each(BACKENDS)(
   'HPKE with our cipher suite matches the test vectors (%s)',
+  needs('the public test vectors'),
   async (backend) => {
-    const all = JSON.parse(readFileSync(join(folder, 'hpke-pq', 'test-vectors.json'), 'utf8')) as Record<
+    const all = JSON.parse(readFileSync(join(VECTORS_FOLDER, 'hpke-pq', 'test-vectors.json'), 'utf8')) as Record<
       string,
       unknown
     >[]
