@@ -5,7 +5,7 @@ import { spawnSync } from 'node:child_process'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join, relative, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
-import { SUITES } from '../test/suites.ts'
+import { FILES_WITH_CHROMIUM, SUITES } from '../test/suites.ts'
 import { REQUIREMENTS } from '../test/support/requirements.ts'
 import { dist, root } from './paths.ts'
 import { formatDuration, Progress } from './test/progress.ts'
@@ -108,7 +108,7 @@ async function runTests(files: readonly string[]): Promise<FileResult[]> {
   }
 
   const lacksBrowser = (file: string) =>
-    file.endsWith('.browser.test.ts') && !REQUIREMENTS.Chromium.isMet
+    FILES_WITH_CHROMIUM.has(file) && !REQUIREMENTS.Chromium.isMet
   for (const file of files.filter(lacksBrowser)) {
     onResult({ ...EMPTY_RESULT, file, skips: [{ title: 'all tests', missing: 'Chromium' }] })
   }

@@ -1,0 +1,148 @@
+// Which test files run when. The choice never depends on what has changed, and a file runs whole.
+//
+// - `standard` is what `npm test` runs, in about four minutes on two cores.
+// - `integration` is what CI runs after that, so that both fit into twenty minutes.
+// - `all` runs every night and before a release.
+//
+// A new machine test or simulation is part of `standard` by itself. Tests with real parts cost far
+// more, so those are listed here by what they catch. Patterns leave out `test/` and `.test.ts`.
+
+import { globSync } from 'node:fs'
+import { join, posix } from 'node:path'
+
+const WITH_REAL_PARTS = ['**/*.{browser,build,client,edge,faults,recipes}']
+
+/** These need no edge, but start compilers and commands, or measure instead of checking logic. */
+const EXPENSIVE = [
+  'compat/y-websocket/memory',
+  'core/load-balancing/strategies.sim',
+  'dht/mesh/{mesh.sim,discovery/discovery}',
+  'private/attacks.sim',
+  'project/{cli,docs-code}',
+]
+
+const STANDARD = [
+  // Who gets in, and what they may do there.
+  'core/admission/{admission,passes}.edge',
+  'core/access/*.edge',
+  'core/rate-limit/{rate-limit,load-shedding}.edge',
+  'project/route-access.edge',
+  'project/{link-rights,socket-rights}.client',
+  'users/{attacks,directory}.client',
+
+  // Rooms, links and messages.
+  'core/signaling-room/{membership,refusals,stale-sockets}.edge',
+  'core/routes/{http,tunnel,turn}.edge',
+  'core/api/{forgery,messages,rooms}.client',
+  'core/secure-link/{secure-link,secure-link-attacks}.client',
+
+  // Stored data must not be lost, repeated or forged.
+  'mail/{mailbox-expiry,mailbox-http,mailbox-socket,store}.edge',
+  'mail/{guarantees,mail}.client',
+  'documents/{documents,tokens}.client',
+  'dht/{http,shard-store}.edge',
+  'dht/{attacks,block-server,block-store}.client',
+
+  // The remaining features.
+  'admin/{blacklist/blacklist,drain/drain,protection/protection,recovery/storage}.edge',
+  'agreement/closed-edge.client',
+  'compat/*/*.edge',
+  'compat/parties/parties.client',
+  'compute/compute.client',
+  'connections/origin.edge',
+  'dag/dag.client',
+  'media/early-signals.client',
+  'monitoring/{attempts,metrics}.edge',
+  'node/identity.client',
+  'peer-exchange/attacks.client',
+  'private/private.edge',
+  'react/server.client',
+  'topics/{relay.edge,topics.client}',
+
+  // What only a browser can show.
+  'project/readme.browser',
+  'core/webrtc/connection.browser',
+]
+
+const INTEGRATION = [
+  ...EXPENSIVE,
+  '**/*.edge',
+
+  // The way from a clone or the package to a running app.
+  'project/wrangler-deploy.client',
+  'project/{deploy,package}.build',
+  'project/releases/*.client',
+
+  // Access control and recovery from a theft.
+  '**/{access,attacks,closed-edge}.client',
+  'core/{access,admission,secure-link}/*.client',
+  'documents/{evasion,peer-rights,sharing}.client',
+  'project/{removed-device,stale-sockets}.client',
+  'users/*.client',
+
+  // Data that must survive outages and crashes.
+  'admin/recovery/backup.client',
+  'core/{api,identity}/*.client',
+  'core/failover/failover.client',
+  'dht/{content,dht}.client',
+  'documents/{life-cycle,recovery}.client',
+  'mail/{devices,false-answers}.client',
+  '{faults/short,mail/mailbox}.faults',
+
+  // Pages, browser storage, calls and TURN.
+  'core/identity/storage.browser',
+  'core/page/page-size.browser',
+  'core/webrtc/{relay,turn}.browser',
+  'dashboard/dashboard.browser',
+  'documents/documents.browser',
+  'media/calls.browser',
+  'react/react.browser',
+]
+
+const WITH_CHROMIUM = [
+  '**/*.browser',
+  'conformance/conformance.build',
+  'examples/{functions,partykit,workspace}.build',
+  'faults/short.faults',
+  'project/first-app.build',
+  'recipes/pages.recipes',
+]
+
+const all = globSync('test/**/*.test.ts', {
+  cwd: join(import.meta.dirname, '..'),
+  exclude: ['**/node_modules'],
+})
+  .map((path) => path.replaceAll('\\', '/'))
+  .sort()
+
+/** Throws if a pattern matches nothing, so that a renamed file cannot drop out unnoticed. */
+function findFiles(patterns: readonly string[]): ReadonlySet<string> {
+  const files = patterns.flatMap(expandBraces).flatMap((pattern) => {
+    const glob = `test/${pattern}.test.ts`
+    const matches = all.filter((file) => (glob.includes('*') ? posix.matchesGlob(file, glob) : file === glob))
+    if (matches.length === 0) {
+      throw new Error(`test/suites.ts lists ${pattern}, but there is no such test`)
+    }
+    return matches
+  })
+
+  return new Set(files)
+}
+
+function expandBraces(pattern: string): string[] {
+  const [braces, choices = ''] = /\{(.+?)\}/.exec(pattern) ?? []
+  if (braces === undefined) {
+    return [pattern]
+  }
+  return choices.split(',').flatMap((choice) => expandBraces(pattern.replace(braces, choice)))
+}
+
+const costly = findFiles([...WITH_REAL_PARTS, ...EXPENSIVE])
+const chosen = findFiles(STANDARD)
+const standard = all.filter((file) => chosen.has(file) || !costly.has(file))
+const integration = [...findFiles(INTEGRATION)].filter((file) => !standard.includes(file))
+
+export const SUITES = { standard, integration, all }
+
+/** Without Chromium, these files are reported as skipped instead of being imported. */
+export const FILES_WITH_CHROMIUM = findFiles(WITH_CHROMIUM)
