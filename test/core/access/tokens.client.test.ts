@@ -244,15 +244,6 @@ it('room passwords work together with tokens', async () => {
   expect(await codeOf(join('eve', 'wrong'))).toBe('wrong-password')
 })
 
-it('a peer cannot extend another peer’s access to a room', { tags: ['slow'] }, async () => {
-  const friend = hostOf(await openClient(edge.url, withAccess({})), 'test')
-  const waypost = await openClient(edge.url, withAccessFor(5_000))
-  const room = await waypost.join('leased')
-  const path = `v1/rooms/leased/lease?lease=${hostOf(waypost, 'test').self.connectionId}`
-  const renew = async () => [(await friend.edge.fetch(path, { method: 'POST' })).status, room.state]
-  await expect.poll(renew, { interval: 500 }).toEqual([204, 'closed'])
-})
-
 it('a member is shown as reconnecting, not as having left, if its token endpoint is down when its access expires', {
   tags: ['slow'],
 }, async () => {

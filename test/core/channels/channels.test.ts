@@ -1,0 +1,146 @@
+// Tests channels without a network: the quota of messages that wait for a listener, and what a
+// request leaves behind.
+
+import { getEventListeners } from 'node:events'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import type { Contact } from '../../../client/core/api.ts'
+import type { Endpoint } from '../../../client/core/base/types.ts'
+import { Channels } from '../../../client/core/channels/channels.ts'
+import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { MIB } from '../../../protocol/core/base/units.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { flushPromises } from '../../sim/simulator.ts'
+
+function endpointOf(number: number): Endpoint {
+  return { id: peerIdText(new Uint8Array(32).fill(number)), connectionId: `tab ${number}` }
+}
+
+const bob = endpointOf(1)
+
+class Room {
+  #lastRequest: unknown
+  readonly channels = new Channels<Contact>({
+    room: 'lobby',
+    send: async (bytes) => {
+      this.#lastRequest = decodeCbor(bytes)[4]
+      return 'relay'
+    },
+    endpointOf: () => bob,
+    checkRight: () => {},
+    openStream: () => Promise.reject(new Error('this room has no streams')),
+    dropped: () => {},
+  })
+
+  /** Receives messages until one is refused, and returns how many were accepted. */
+  fill(from: Endpoint, channelOf = (_index: number) => 'chat', size = MIB): number {
+    for (let index = 0; index < 10_000; index++) {
+      if (!this.#receive(from, [channelOf(index), new Uint8Array(16), 'hello'], size)) {
+        return index
+      }
+    }
+
+    throw new Error('no message was refused')
+  }
+
+  receiveReply(from: Endpoint, reply: string): void {
+    this.#receive(from, [this.#lastRequest, reply], reply.length)
+  }
+
+  /** Listens until the waiting messages have been delivered, and returns their number. */
+  async drain(name = 'chat'): Promise<number> {
+    let delivered = 0
+    const stop = this.channels.open(name).on('message', () => delivered++)
+    await flushPromises()
+    stop()
+    return delivered
+  }
+
+  #receive(from: Endpoint, values: unknown[], size: number): boolean {
+    let isAccepted = true
+    const refuse = () => {
+      isAccepted = false
+    }
+
+    this.channels.receive({
+      from,
+      endpoint: from,
+      room: 'lobby',
+      values,
+      position: undefined,
+      via: 'relay',
+      size,
+      handling: { accept: () => {}, finish: () => {}, refuse },
+    })
+    return isAccepted
+  }
+}
+
+describe('the quota of messages that wait for a listener', () => {
+  it('is released for each peer and in total when the messages are delivered', async () => {
+    const room = new Room()
+    const peers = [1, 2, 3, 4].map(endpointOf)
+
+    for (let round = 0; round < 2; round++) {
+      expect(peers.map((peer) => room.fill(peer))).toEqual([19, 19, 19, 6])
+      expect(await room.drain()).toBe(63)
+    }
+  })
+
+  it('is released when a schema rejects the messages', async () => {
+    const room = new Room()
+    const capacity = room.fill(bob)
+
+    const validate = () => ({ issues: [{ message: 'nothing is valid' }] })
+    room.channels.open('chat', { schema: { '~standard': { version: 1, vendor: 'test', validate } } })
+    expect(await room.drain()).toBe(0)
+
+    expect(room.fill(bob, () => 'other')).toBe(capacity)
+  })
+
+  it('no longer includes a channel once the application has opened it', async () => {
+    const room = new Room()
+    const size = MIB / 16
+    const capacity = room.fill(bob, (index) => `first ${index}`, size)
+
+    // The message that was refused has named a channel too.
+    for (let index = 0; index <= capacity; index++) {
+      await room.drain(`first ${index}`)
+    }
+
+    expect(room.fill(bob, (index) => `second ${index}`, size)).toBe(capacity)
+  })
+})
+
+describe('a request', () => {
+  it('accepts a reply only from the endpoint that it was sent to', async () => {
+    const room = new Room()
+    const reply = room.channels.open('chat').request('hello', { to: bob.id })
+
+    room.receiveReply({ ...bob, id: endpointOf(2).id }, 'from another peer')
+    room.receiveReply({ ...bob, connectionId: 'another tab' }, 'from another tab')
+    room.receiveReply(bob, 'from Bob')
+
+    expect(await reply).toBe('from Bob')
+  })
+
+  it.each<[string, (room: Room) => void]>([
+    ['it is answered', (room) => room.receiveReply(bob, 'hello')],
+    ['it times out', () => vi.advanceTimersByTime(1_000)],
+    ['the peer leaves', (room) => room.channels.endpointLeft(bob)],
+    ['the room closes', (room) => room.channels.close(new WaypostError('closed', 'closed'))],
+  ])('releases its timer and its abort listener when %s', async (_, end) => {
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] })
+    onTestFinished(() => void vi.useRealTimers())
+    const room = new Room()
+    const { signal } = new AbortController()
+    const held = () => ({ timers: vi.getTimerCount(), listeners: getEventListeners(signal, 'abort').length })
+
+    const reply = room.channels.open('chat').request('hello', { to: bob.id, signal, timeoutMs: 500 })
+    expect(held()).toEqual({ timers: 1, listeners: 1 })
+
+    end(room)
+    await Promise.allSettled([reply])
+    expect(held()).toEqual({ timers: 0, listeners: 0 })
+  })
+})

@@ -1,0 +1,31 @@
+// Tests that a receiving lane gets its whole window back, however a fragment leaves its buffer.
+
+import { expect, it } from 'vitest'
+import { LINK_OVERHEAD_BYTES, LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
+import { ReceivingLane } from '../../../protocol/core/link/receiver.ts'
+import type { LinkDataFrame } from '../../../protocol/core/wire/frames.ts'
+
+const fragment = new Uint8Array(1_000)
+const COST = fragment.length + LINK_OVERHEAD_BYTES
+
+function frame(seq: number, base: number): LinkDataFrame {
+  return { kind: 'linkData', epoch: 1, lane: 'control', first: true, last: true, seq, base, fragment }
+}
+
+it.each([
+  { event: 'the gap before them is filled', next: frame(0, 0), delivered: [0, 1, 2] },
+  { event: 'the sender abandons them', next: frame(3, 3), delivered: [3] },
+])('releases the window that early fragments occupy when $event', ({ next, delivered }) => {
+  const unread = { bytes: 0 }
+  const lane = new ReceivingLane({ next: 0, rejected: [] }, unread, false)
+  lane.take(frame(1, 0))
+  lane.take(frame(2, 0))
+  expect(lane.windowBytes).toBe(LINK_WINDOW_BYTES - 2 * COST)
+
+  const { messages } = lane.take(next)
+  expect(messages.map(({ seq }) => seq)).toEqual(delivered)
+
+  // The application reads the messages.
+  unread.bytes -= messages.length * COST
+  expect(lane.windowBytes).toBe(LINK_WINDOW_BYTES)
+})
