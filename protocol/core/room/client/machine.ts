@@ -289,6 +289,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   #ended(reason: EndReason): void {
+    this.outgoing.socketGone()
     this.#changed(
       this.roster.departAll(reason === 'blacklisted' || reason === 'not-allowed' ? 'revoked' : 'left'),
     )
