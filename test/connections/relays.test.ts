@@ -10,6 +10,7 @@ import {
   type RoomMember,
 } from '../../protocol/connections/relay-table.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
+import { expectReleased } from '../support/released.ts'
 
 const CUT_OFF: RoomMember = { rooms: ['lobby'], isCutOff: true, directMs: undefined }
 const DIRECT: RoomMember = { ...CUT_OFF, directMs: 20 }
@@ -170,6 +171,11 @@ it.each([
       if (next === honest) queue.push(honest)
     }
     expect((served.get('ada') ?? 0) / total()).toBeCloseTo(0.5, 1)
+
+    for (let next = queue.shift(() => true); next !== undefined; next = queue.shift(() => true)) {
+      queue.settled(next)
+    }
+    expectReleased(queue, ['#flows', '#positions', '#unacknowledgedBytes'])
   },
 )
 

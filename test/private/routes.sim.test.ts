@@ -3,6 +3,7 @@
 
 import { expect, it } from 'vitest'
 import { LAYERS } from '../../protocol/private/directory.ts'
+import { expectReleased } from '../support/released.ts'
 import { type SimHop, SimNetwork, type SimUser, TICK_MS } from './simulation/network.ts'
 import { probing } from './simulation/probing.ts'
 import { correlationAttack, deliveries, possibleSenders } from './simulation/scenarios.ts'
@@ -64,6 +65,17 @@ it.each(['closes', 'crashes'])('delivers all messages when one hop of each layer
   expect(
     network.messages.filter(({ arrivedAtMs, outcome = 'failed' }) => !arrivedAtMs || outcome === 'failed'),
   ).toHaveLength(0)
+
+  network.run(30)
+  for (const user of users) {
+    expectReleased(user.machine, [{ '#outbox': ['#items'] }])
+    user.isOffline = true
+  }
+
+  network.run(60)
+  for (const hop of LAYERS.flatMap((layer) => network.living(layer))) {
+    expectReleased(hop.machine, ['#users'])
+  }
 })
 
 it('tries twice to reach an offline peer, and sends the message to its mailbox after two minutes', () => {

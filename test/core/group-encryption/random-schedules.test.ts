@@ -9,7 +9,9 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { BROADCAST_HELD_MS } from '../../../protocol/core/group-encryption/limits.ts'
+import { expectReleased } from '../../support/released.ts'
 import { fixedSuite } from '../crypto/golden.ts'
+import { GROUP_SESSION } from '../resources.ts'
 import { fakeEd25519, idOf, Member } from './members.ts'
 
 const PEERS = 8
@@ -312,6 +314,9 @@ describe('random schedules', () => {
         await course.wait(60_000)
         expectSafe(course)
         for (const { member } of course.participants) heard += member.heard.length
+        for (const { member } of course.participants) {
+          expectReleased(member.sealed, GROUP_SESSION)
+        }
         await expectNothingForNewcomers(course)
       }),
       { numRuns: 80 },

@@ -7,6 +7,8 @@ import { describe, expect, it } from 'vitest'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import { LINK_MESSAGE_BYTES_MAX, LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
+import { expectReleased } from '../../support/released.ts'
+import { LINK } from '../resources.ts'
 import { FAIR, type Side, seeded, World } from './simulation.ts'
 
 type Who = 'a' | 'b'
@@ -22,6 +24,8 @@ type Step =
   | { readonly do: 'wait'; readonly ms: number }
   | { readonly do: 'consume' | 'hold' | 'abandon' | 'reload' | 'cancel'; readonly who: Who }
 
+const LANES: readonly Lane[] = ['control', 'streams', 'service']
+
 const who = fc.constantFrom<Who>('a', 'b')
 const path = fc.constantFrom<PathName>('relay', 'webrtc')
 const step: fc.Arbitrary<Step> = fc.oneof(
@@ -30,7 +34,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
     arbitrary: fc.record({
       do: fc.constant('send' as const),
       who,
-      lane: fc.constantFrom<Lane>('control', 'streams', 'service'),
+      lane: fc.constantFrom(...LANES),
       bytes: fc.oneof(fc.constant(0), fc.integer({ min: 1, max: 100 }), fc.integer({ min: 1, max: 400_000 })),
       ttlMs: fc.constantFrom(10, 2_000, 300_000, 300_000),
     }),
@@ -121,6 +125,23 @@ class Story {
     world.after(400_000)
   }
 
+  /** Call this after `heals`. */
+  expectReleased(): void {
+    const { world } = this
+
+    // A receiver learns which fragments were abandoned only from the next frame on their lane.
+    for (const lane of LANES) {
+      world.sends(world.a, 'last', { lane })
+      world.sends(world.b, 'last', { lane })
+    }
+    world.breaks('webrtc')
+    world.after(10_000)
+
+    for (const { machine } of [world.a, world.b]) {
+      expectReleased(machine, [...LINK, 'wakeAtMs'])
+    }
+  }
+
   #cancel(from: Who): void {
     const mine = this.sent.filter((each) => each.from === from && !each.over)
     const last = mine.at(-1)
@@ -177,6 +198,7 @@ describe('two links', () => {
             else expect(times).toBeGreaterThan(0)
           }
           expect([a.machine.idle, b.machine.idle]).toEqual([true, true])
+          story.expectReleased()
         },
       ),
       { numRuns: 300 },
@@ -200,6 +222,9 @@ describe('two links', () => {
               expect(held).toBeLessThanOrEqual(2 * (LINK_WINDOW_BYTES + LINK_MESSAGE_BYTES_MAX))
             }
           }
+
+          story.heals()
+          story.expectReleased()
         },
       ),
       { numRuns: 50 },

@@ -20,6 +20,7 @@ import {
   StreamsMachine,
 } from '../../../protocol/core/streams/machine.ts'
 import { STREAM_WINDOW_BYTES_MIN } from '../../../protocol/core/streams/stream.ts'
+import { fieldOf } from '../../support/released.ts'
 
 /** A streams machine that uses odd stream ids, so its peer uses even ones. */
 class Victim {
@@ -101,6 +102,13 @@ describe('a peer that fills all windows', () => {
     const held = [...credits.keys()].reduce((sum, id) => sum + victim.machine.heldBytes(id).unread, 0)
     expect(held).toBeGreaterThan(STREAMS_GROWTH_BYTES_MAX / 2)
     expect(held).toBeLessThanOrEqual(STREAMS_GROWTH_BYTES_MAX + 100 * STREAM_WINDOW_BYTES_MIN)
+
+    // The streams are lost for exceeding their windows, which returns their growth to the pool.
+    for (const id of credits.keys()) {
+      learn(victim.hears([data(id, 1)]))
+    }
+    expect(victim.machine.openStreams).toBe(0)
+    expect(fieldOf(victim.machine, '#pool')).toEqual({ bytes: STREAMS_GROWTH_BYTES_MAX })
   })
 })
 

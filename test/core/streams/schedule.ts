@@ -3,7 +3,9 @@
 // throws if a byte is lost, repeated or out of order. In the end, each stream must be complete at
 // both sides, or have ended at both.
 
+import { expectReleased } from '../../support/released.ts'
 import { seeded } from '../link/simulation.ts'
+import { STREAMS } from '../resources.ts'
 import { type Half, type Streamer, StreamsWorld } from './simulation.ts'
 
 const STEPS = 60
@@ -36,6 +38,22 @@ export function runSchedule(seed: number): void {
   const open = [a, b].map((each) => [...each.known.keys()].filter((id) => each.machine.isOpen(id)).sort())
   if (`${open[0]}` !== `${open[1]}`)
     throw new Error(`seed ${seed}: the open streams differ: ${open.join(' and ')}`)
+
+  finishAndCheckRelease(streams, seed)
+}
+
+/** Ends the streams that are still open, after which neither side may hold anything. */
+function finishAndCheckRelease({ world, a, b }: StreamsWorld, seed: number): void {
+  for (const streamer of [a, b]) {
+    for (const id of streamer.known.keys()) {
+      streamer.ends(id)
+    }
+  }
+  world.after(SETTLING_MS)
+
+  for (const { machine, name } of [a, b]) {
+    expectReleased(machine, STREAMS, `seed ${seed}: ${name}`)
+  }
 }
 
 function act(

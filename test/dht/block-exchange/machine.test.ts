@@ -12,6 +12,7 @@ import {
   type ExchangeInput,
   ExchangeMachine,
 } from '../../../protocol/dht/block-exchange/machine.ts'
+import { expectReleased } from '../../support/released.ts'
 
 class Scene {
   readonly machine = new ExchangeMachine()
@@ -256,6 +257,14 @@ describe('block exchange with random peers', () => {
         }
         expect([...scene.got].sort()).toEqual(upTo(count).sort())
         expect(scene.failed).toEqual([])
+
+        // A block that was requested twice occupies the slower peer's window until it answers too.
+        for (const peer of ['a', 'honest', 'b']) {
+          while (scene.of(peer).length > 0) {
+            scene.brings(peer)
+          }
+        }
+        expectReleased(scene.machine, ['#wanted', 'wakeAtMs', { '#providers.*': ['requested'] }])
       }),
     )
   })

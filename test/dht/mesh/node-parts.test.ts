@@ -211,6 +211,9 @@ describe('record store', () => {
     expect(there.map(({ peer }) => peer)).toContainEqual(peers.at(-1))
     expect(held.records).toBe(MESH_PROVIDERS_MAX)
     expect(held.providers(ORIGIN, 1_100 - MESH_PROVIDERS_MAX)).toHaveLength(MESH_PROVIDERS_MAX - 1)
+
+    expect(held.providers(ORIGIN, 2_000)).toEqual([])
+    expect([held.records, held.bytes]).toEqual([0, 0])
   })
 })
 

@@ -1,6 +1,7 @@
 // A small mesh in simulated time, with a topology that each test sets up. A message takes 10 ms and a verification 3 ms.
 // Members without a machine are scripted by the test.
 
+import { onTestFinished } from 'vitest'
 import { DropCounts } from '../../../protocol/core/base/drops.ts'
 import { MeshNode } from '../../../protocol/dht/mesh/machine.ts'
 import {
@@ -13,6 +14,7 @@ import {
 } from '../../../protocol/dht/mesh/messages.ts'
 import type { LookupResult, MeshEffect, MeshInput, VerifiedItem } from '../../../protocol/dht/mesh/types.ts'
 import { World } from '../../sim/simulator.ts'
+import { expectReleased, type Resources } from '../../support/released.ts'
 import { checks, recordOf } from './simulation/records.ts'
 
 export const LINK_MS = 10
@@ -38,10 +40,31 @@ export interface Member {
   readonly effects: MeshEffect[]
 }
 
+const PENDING_WORK: Resources = [
+  { '#state': ['#tasks', { 'links.neighbours.#entries.*': ['forwarded'] }] },
+  { '#router': ['#verifying', { '#pending': ['#sent'] }] },
+  { '#lookups': ['#lookups', '#publishing'] },
+]
+
 export class MeshNet {
   readonly world = new World('mesh net')
   readonly drops = new DropCounts()
   readonly #members = new Map<string, Member>()
+
+  constructor() {
+    onTestFinished(() => this.#expectReleased())
+  }
+
+  /** Lets the remaining requests time out, after which no node may count any work as pending. */
+  #expectReleased(): void {
+    this.passes(60_000)
+
+    for (const { machine, name } of this.#members.values()) {
+      if (machine !== undefined) {
+        expectReleased(machine, PENDING_WORK, name)
+      }
+    }
+  }
 
   joins(name: string, place: Uint8Array, isPlayed = false): Member {
     const random = this.world.random(name)

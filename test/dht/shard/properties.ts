@@ -1,9 +1,10 @@
-// Property tests for shards. They work with any store, and run with the in-memory store in Node and with SQLite at the edge.
+// Property tests for shards. They work with any store.
 
 import fc from 'fast-check'
 import { expect } from 'vitest'
 import { hasPrefix, keyText } from '../../../protocol/dht/key-space.ts'
 import type { ShardAnswer, ShardRequest } from '../../../protocol/dht/types.ts'
+import { expectReleased } from '../../support/released.ts'
 import { headOf, ipnsOf, keyOf, peerOf, providedOf, signedOf, valueRecord } from '../sample-records.ts'
 import { Model } from './model.ts'
 import { Caller, type Disks, World } from './simulation.ts'
@@ -145,9 +146,17 @@ export function agreesWithModel(disks: () => Disks, { runs, ...rest }: Terms): v
           }
       }
       expect(world.storeFailures).toEqual([])
+      expectNothingHeld(world)
     },
   )
   fc.assert(property, { numRuns: runs, ...rest })
+}
+
+/** No shard may still count a request as waiting for its parent. */
+function expectNothingHeld(world: World): void {
+  for (const prefix of world.prefixes) {
+    expectReleased(world.machine(prefix), ['#held', '#heldRequests'], `shard ${prefix}`)
+  }
 }
 
 const questionsOf = (key: Uint8Array): ShardRequest[] => [
@@ -236,6 +245,7 @@ export function losesNothing(disks: () => Disks, { runs, ...rest }: Terms): void
         expect(sequenceIn(answer)).toBeGreaterThanOrEqual(asked.acknowledged(each))
       }
       expect(world.storeFailures).toEqual([])
+      expectNothingHeld(world)
     },
   )
   fc.assert(property, { numRuns: runs, ...rest })

@@ -8,7 +8,7 @@ import type { SyncPeer } from '../../../client/documents/peer-sync.ts'
 import { Replica } from '../../../client/documents/replica.ts'
 import type { DocumentSuite } from '../../../protocol/documents/crypto/keys.ts'
 import type { Random } from '../../sim/random.ts'
-import type { World } from '../../sim/simulator.ts'
+import type { ScheduledEvent, World } from '../../sim/simulator.ts'
 import { orderedLine, type SimulatedEdge } from './edge.ts'
 
 export interface Setting {
@@ -24,6 +24,9 @@ export class SimulatedTab {
   /** The markers of this tab's edits that it has not yet reported as saved at the edge. */
   readonly marks: string[] = []
   readonly onKill: (() => void)[] = []
+  /** The replica's pending alarms and open sockets. */
+  readonly alarms = new Set<object>()
+  readonly sockets = new Set<LogSocket>()
 }
 
 export class SimulatedDevice {
@@ -54,14 +57,20 @@ export class SimulatedDevice {
       storage: this.#storage(tab),
       time: {
         nowMs: () => world.nowMs,
-        setAlarm: (atMs: number, ring: () => void) => world.at(atMs, () => tab.isAlive && ring()),
+        setAlarm: (atMs: number, ring: () => void) => this.#setAlarm(tab, atMs, ring),
       },
       random: () => random.unit(),
       freeStorage: async () => false,
       connect: (listener: SocketListener) => {
         const socket = this.connect(tab, listener)
         tab.onKill.push(socket.close)
-        return socket
+        tab.sockets.add(socket)
+
+        const close = () => {
+          tab.sockets.delete(socket)
+          socket.close()
+        }
+        return { ...socket, close }
       },
       failed: (error: unknown) =>
         tab.replica?.doc._transactionCleanups.length === 0 && edge.errors.push(error),
@@ -88,6 +97,22 @@ export class SimulatedDevice {
 
   protected connect(_tab: SimulatedTab, listener: SocketListener): LogSocket {
     return this.#setting.edge.connect(this.name, listener)
+  }
+
+  #setAlarm(tab: SimulatedTab, atMs: number, ring: () => void): ScheduledEvent {
+    const event = this.#setting.world.at(atMs, () => {
+      tab.alarms.delete(event)
+      if (tab.isAlive) {
+        ring()
+      }
+    })
+    tab.alarms.add(event)
+
+    const cancel = () => {
+      tab.alarms.delete(event)
+      event.cancel()
+    }
+    return { atMs: event.atMs, cancel }
   }
 
   #noteSaved({ replica: { device, doc }, marks, isAlive }: SimulatedTab): void {

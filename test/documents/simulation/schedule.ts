@@ -10,6 +10,7 @@ import type { DocumentRole } from '../../../protocol/documents/entry.ts'
 import { documentFrame } from '../../../protocol/documents/frames.ts'
 import { CHUNK_BYTES } from '../../../protocol/documents/limits.ts'
 import { Random } from '../../sim/random.ts'
+import { expectReleased } from '../../support/released.ts'
 import { link, SimulatedDevice, type SimulatedTab } from './device.ts'
 import { SimulatedDocument } from './document.ts'
 import { FORBIDDEN, forbiddenUpdate, HostileDevice, harmfulUpdate } from './hostile-device.ts'
@@ -270,6 +271,25 @@ class Schedule {
     if (new Set(writers).size !== 1) throw new Error(`writers differ: ${writers.join(' | ')}`)
     if (edge.errors.length > 0) throw edge.errors[0]
     this.#counts.removals = edge.server.log.roster.epoch
+    await this.#closeAll(all)
+  }
+
+  /** A closed replica must leave no alarm, no socket and no listener on the application's document. */
+  async #closeAll(devices: SimulatedDevice[]): Promise<void> {
+    const tabs = devices.flatMap((device) => [...device.tabs])
+    await Promise.all([...tabs.map(({ replica }) => replica.close()), this.#document.pass(2_000)])
+
+    for (const tab of tabs) {
+      expectReleased(tab, ['alarms', 'sockets'])
+
+      // Yjs itself listens for `load` and `sync`, and y-protocols for `destroy`.
+      const events = [...tab.replica.doc._observers.keys()].filter(
+        (event) => !['load', 'sync', 'destroy'].includes(event),
+      )
+      if (events.length > 0) {
+        throw new Error(`a closed replica still listens for ${events}`)
+      }
+    }
   }
 
   async #openAgain(device: SimulatedDevice): Promise<void> {

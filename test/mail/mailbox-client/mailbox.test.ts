@@ -5,6 +5,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { MAILBOX_HELD_WINDOWS } from '../../../protocol/mail/mailbox-client.ts'
+import { expectReleased } from '../../support/released.ts'
 import { WINDOW, World } from './simulation.ts'
 
 type Step = (world: World) => void
@@ -110,6 +111,7 @@ describe('mailbox client with a real mailbox', () => {
         heal(world)
         expect([...world.handed].sort((a, b) => a - b)).toEqual([...world.stored].sort((a, b) => a - b))
         expect([world.stillThere, world.ownerSocket.held]).toEqual([[], 0])
+        expectReleased(world.ownerSocket, [{ '#client': ['#heldBytes', '#unsentAcks'] }])
         for (const reason of world.drops.keys()) expect(['duplicate', 'over-window']).toContain(reason)
       }),
       { numRuns: 300 },

@@ -5,6 +5,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES, type Priority } from '../../../protocol/core/base/priority-queue.ts'
+import { expectReleased } from '../../support/released.ts'
 import { HOUR_MS, idOf, KIB, NO_RATE_LIMITS, numberOf, TestMailbox } from './mailbox.ts'
 
 type Counts = Readonly<Record<Priority, number>>
@@ -232,6 +233,10 @@ class Scenario {
     }
     this.box.waits(0)
     expect(this.box.stored(), 'envelopes that were never delivered').toEqual([])
+    expectReleased(this.box.machine, [
+      { '#owner': ['#envelopes', '#bytes'] },
+      { '#heads': ['#byId', { usage: ['#groups'] }] },
+    ])
   }
 }
 

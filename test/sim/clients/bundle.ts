@@ -100,6 +100,8 @@ export async function loadProduct(
     // `globalThis.crypto` would bypass the simulated `crypto`, and real WebCrypto does not finish in virtual time.
     define: {
       'globalThis.crypto': 'crypto',
+      'globalThis.addEventListener': 'addPageListener',
+      'globalThis.removeEventListener': 'removePageListener',
       'Date.now': 'dateNow',
       'Math.random': 'mathRandom',
       'AbortSignal.timeout': 'timeoutSignal',

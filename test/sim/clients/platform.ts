@@ -73,12 +73,23 @@ function timeoutSignal(ms: number): AbortSignal {
   return controller.signal
 }
 
+function addPageListener(event: string, listener: unknown, options?: AddEventListenerOptions): void {
+  realm().listeners.push({ event, listener, signal: options?.signal })
+}
+
+function removePageListener(event: string, listener: unknown): void {
+  const page = realm()
+  page.listeners = page.listeners.filter((each) => each.event !== event || each.listener !== listener)
+}
+
 const clearTimer = (timer: Timer | undefined) => timer?.clear()
 
 export const PLATFORM = {
   registerModuleState,
   downloadModule,
   timeoutSignal,
+  addPageListener,
+  removePageListener,
   toyCrypto: toyCrypto(),
   // Modules may read the clocks while they load, which is before any realm runs.
   dateNow: () => currentRealm()?.dateNow() ?? 0,

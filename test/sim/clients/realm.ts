@@ -81,6 +81,12 @@ export class Realm {
   readonly stage: Stage
   readonly random: Random
   readonly timers = new Set<Timer>()
+  /** The listeners on the global object. They are only counted, and never called. */
+  listeners: {
+    readonly event: string
+    readonly listener: unknown
+    readonly signal: AbortSignal | undefined
+  }[] = []
   /** How far this device's wall clock is ahead of the true time. */
   dateErrorMs = 0
   /** Maximum duration of a WebCrypto operation. If it is 0, an operation completes in a microtask. */

@@ -6,11 +6,15 @@
 //    after a fault.
 // 3. The faults end, and everything must converge.
 // 4. Every client sends once more, which must succeed.
-// 5. All clients close, and must leave no timer and no connection behind.
+// 5. The idle clients must have released their windows, quotas and queues.
+// 6. All clients close, and must leave no timer, listener or connection behind.
 
 import type { connect } from '../../../client/connect.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
+import { LINK_LINGER_MS } from '../../../protocol/core/link/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
+import { CLOSED_CLIENT, IDLE_CLIENT } from '../../core/resources.ts'
+import { type Resources, stillHeld } from '../../support/released.ts'
 import type { Random } from '../random.ts'
 import { flushPromises, World } from '../simulator.ts'
 import { CHANNELS, Client, Membership, type MessagePlan, NEVER } from './application.ts'
@@ -24,6 +28,7 @@ import { Edge, type EdgeCode } from './workerd.ts'
 
 export interface Product extends EdgeCode {
   readonly connect: typeof connect
+  clientOf(waypost: object): object
 }
 
 export interface Outcome {
@@ -39,6 +44,14 @@ const FULL_EVERY = 10
 const CONVERGE_MS = 120_000
 /** A closed client may need this long to send its last messages. */
 const CLOSE_MS = 5_000
+/** Reading private fields is slow, so only this many idle clients are checked for leaks. */
+const INSPECTED_CLIENTS_MAX = 2
+/**
+ * How long to wait before each further look at a client that still holds something. The link to a
+ * departed peer holds its last message until the link is deleted. The final waits are for a routine
+ * message that happened to be in flight.
+ */
+const RELEASE_WAITS_MS = [2_000, CONVERGE_MS, LINK_LINGER_MS, 700, 700]
 /** More events than this at a single instant indicate an endless timer loop. */
 const EVENTS_AT_ONCE_MAX = 50_000
 
@@ -160,6 +173,7 @@ export class Schedule implements Stage {
     for (const client of this.#clients) client.page.after(0, () => this.#probe(client))
     await this.#converge()
     if (this.#violation === undefined) this.#contract.checkOutcomes()
+    await this.#awaitRelease()
     await this.#closeAll()
     await flushPromises() // Node reports unhandled rejections only now.
     const counts = {
@@ -353,6 +367,31 @@ export class Schedule implements Stage {
     }
   }
 
+  async #awaitRelease(): Promise<void> {
+    const running = this.#clients.filter(({ isRunning }) => isRunning)
+
+    for (const client of running.slice(0, INSPECTED_CLIENTS_MAX)) {
+      let held = this.#heldBy(client, IDLE_CLIENT)
+      for (const waitMs of RELEASE_WAITS_MS) {
+        if (held.length > 0) {
+          await this.#run(waitMs)
+          held = this.#heldBy(client, IDLE_CLIENT)
+        }
+      }
+
+      if (held.length > 0) {
+        this.violation('not released', held.join(', '))
+      }
+    }
+  }
+
+  #heldBy({ waypost, page }: Client, resources: Resources): string[] {
+    if (waypost === undefined || page.isDead) {
+      return []
+    }
+    return stillHeld(this.#product.clientOf(waypost), resources, page.name)
+  }
+
   async #closeAll(): Promise<void> {
     for (const client of this.#clients) client.page.after(0, () => client.isRunning && client.close())
     await this.#run(CLOSE_MS)
@@ -370,6 +409,16 @@ export class Schedule implements Stage {
         )
       if (openPeerConnections(page).length + connections.size > 0)
         this.violation('connection after close', `${name} still has an open connection`)
+
+      const listener = page.listeners.find(({ signal }) => !signal?.aborted)
+      if (listener !== undefined) {
+        this.violation('listener after close', `${name} still listens for ${listener.event}`)
+      }
+    }
+
+    const held = this.#clients.flatMap((client) => this.#heldBy(client, CLOSED_CLIENT))
+    if (held.length > 0) {
+      this.violation('not released after close', held.join(', '))
     }
   }
 }

@@ -20,6 +20,7 @@ export const CORE_ENTRY = `
   import { bootstrapRoute } from './workers/core/routes/bootstrap.ts'
   import { roomRoutes } from './workers/core/routes/rooms.ts'
   export { connect } from './client/connect.ts'
+  export { clientOf } from './client/core/client.ts'
   export { checkRoute } from './workers/core/edge.ts'
   export { settings } from './workers/core/settings/settings.ts'
   export const routes = { ...roomRoutes, 'GET /v1/bootstrap': bootstrapRoute([]) }

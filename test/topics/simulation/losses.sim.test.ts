@@ -4,6 +4,7 @@
 import { expect, it } from 'vitest'
 import { parentOf, ROOT } from '../../../protocol/topics/address.ts'
 import { REPLAY_MS } from '../../../protocol/topics/limits.ts'
+import { expectReleased, type Resources } from '../../support/released.ts'
 import type { SimPeer } from './peer.ts'
 import type { RelayObject } from './relay-tree.ts'
 import { warmPublishers } from './scenarios.ts'
@@ -12,6 +13,14 @@ import { SimTopic, type TopicSetup } from './topic.ts'
 const COMPLETE = { missed: 0, doubled: 0, notified: 0, unconfirmed: 0 }
 /** Time to wait for recovery. It covers the longest reconnect delay plus the wait for a gap to be repaired. */
 const RECOVERY_MS = 30_000
+
+/** What a subscriber must have released once the topic is quiet. */
+const GOSSIP: Resources = [
+  '#gaps',
+  '#unannounced',
+  { '#outbox': ['#entries'], '#confirmations': ['pending'] },
+  { '#wants': ['#wanted', '#deadlines'], '#publisherKeys': ['#held', '#heldCost'] },
+]
 
 /** Returns a topic without links, a publisher whose key is known, and another subscriber. */
 function topicOf(setup: Partial<TopicSetup> = {}) {
@@ -221,4 +230,11 @@ it.each([1, 2, 3, 4, 5, 6])('loses no message silently under random faults (seed
     }
   }
   expect(topic.report(100_000 + RECOVERY_MS)).toMatchObject({ silent: 0, doubled: 0 })
+
+  for (const { gossip, name } of topic.all) {
+    expectReleased(gossip, GOSSIP, name)
+  }
+  for (const { machine } of topic.relays.objects.values()) {
+    expectReleased(machine, ['#openCalls', '#queue', '#lossNotices'])
+  }
 })

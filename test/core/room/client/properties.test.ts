@@ -8,6 +8,8 @@ import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
 import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
 import { CLOSE_CODE_BASE, REFUSAL } from '../../../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../../../protocol/core/wire/frames.ts'
+import { expectReleased } from '../../../support/released.ts'
+import { SEND_QUEUE } from '../../resources.ts'
 import { anyFrame, frameLike } from '../../wire/arbitrary.ts'
 import { joins, member, Scene, WELCOME } from './fake-room.ts'
 
@@ -195,6 +197,7 @@ describe('the room client', () => {
         expect(scene.told.filter((each) => each.startsWith('ended')).length).toBe(1)
         expect(scene.here.size).toBe(0)
         expect(scene.machine.wakeAtMs).toBeUndefined()
+        expectReleased(scene.machine, [{ outgoing: SEND_QUEUE, roster: ['#byConnection', '#byAddress'] }])
         const told = scene.told.length
         for (const each of steps) each(scene)
         expect(scene.told.length).toBe(told)

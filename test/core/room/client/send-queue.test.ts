@@ -10,7 +10,9 @@ import { BATCH_FRAMES_MAX, framesOf } from '../../../../protocol/core/wire/batch
 import { FRAME, WIRE_VERSION } from '../../../../protocol/core/wire/frame-registry.ts'
 import { encode, type JoinFrame } from '../../../../protocol/core/wire/frames.ts'
 import { RoomHost } from '../../../sim/room-host.ts'
+import { expectReleased } from '../../../support/released.ts'
 import { START_MS } from '../../reconnecting-socket/fake-edge.ts'
+import { SEND_QUEUE } from '../../resources.ts'
 
 const { tokens, bytes } = roomConfig({})
 
@@ -109,6 +111,10 @@ describe('the room’s rate limit', () => {
           }
           leave(nowMs + 30_000)
           expect(room.refusals).toBe(0)
+
+          // A large room may still have a backlog, which leaves sooner once the client is alone.
+          drain(outgoing, 1, nowMs, Number.POSITIVE_INFINITY)
+          expectReleased(outgoing, SEND_QUEUE)
         },
       ),
       { numRuns: 60 },
@@ -195,7 +201,7 @@ describe('waiting frames', () => {
     outgoing.push(broadcast(10))
     outgoing.socketGone()
     expect(outgoing.take(2, START_MS)).toEqual([])
-    expect(outgoing.waitingBytes).toBe(0)
+    expectReleased(outgoing, SEND_QUEUE)
   })
 
   /** Returns the CPU time per frame. */

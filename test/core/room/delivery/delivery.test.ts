@@ -1,6 +1,6 @@
 // Tests an outbox together with the inbox of one recipient. The tests manually delay or drop link messages and frames.
 
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished } from 'vitest'
 import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { type InboxInput, RoomInbox } from '../../../../protocol/core/room/delivery/inbox.ts'
 import {
@@ -15,6 +15,8 @@ import {
   RoomOutbox,
   UNCONFIRMED_MAX,
 } from '../../../../protocol/core/room/delivery/outbox.ts'
+import { expectReleased } from '../../../support/released.ts'
+import { ROOM_INBOX } from '../../resources.ts'
 
 type Sent<Kind> = Extract<OutboxEffect, { kind: Kind }>
 
@@ -35,6 +37,16 @@ class Room {
     for (let index = 0; index < members; index++)
       this.ada({ kind: 'added', member: index === 0 ? 'bob' : `m${index}` })
     this.ada({ kind: 'online', isOnline: true })
+    onTestFinished(() => this.#expectReleased())
+  }
+
+  /** Lets everything that the test has left in transit arrive or expire. */
+  #expectReleased(): void {
+    this.ada({ kind: 'online', isOnline: true })
+    this.passLink().passFrames().after(300_000)
+
+    expectReleased(this.#outbox, ['#unconfirmed', '#unsent', '#retained', '#retainedBytes'])
+    expectReleased(this.#inbox, ROOM_INBOX)
   }
 
   send(text: string, to?: string, stream = 2): this {

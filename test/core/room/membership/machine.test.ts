@@ -1,12 +1,14 @@
 // The transitions of the membership machine. test/sim/clients runs it inside whole clients, under random faults.
 
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished } from 'vitest'
 import { DEPARTED_GRACE_MS, STRANGER_WAITS_MS } from '../../../../protocol/core/link/limits.ts'
 import {
   type MembershipEffect,
   type MembershipInput,
   MembershipMachine,
 } from '../../../../protocol/core/room/membership/machine.ts'
+import { expectReleased } from '../../../support/released.ts'
+import { MEMBERSHIP } from '../../resources.ts'
 
 /** Records each effect as a short sentence. */
 class Scene {
@@ -17,6 +19,11 @@ class Scene {
   constructor(...earlierMembers: string[]) {
     for (const member of earlierMembers) this.give({ kind: 'arrived', member, reach: 'edge' })
     this.give({ kind: 'entered' })
+
+    onTestFinished(() => {
+      this.after(600_000)
+      expectReleased(this.#machine, MEMBERSHIP)
+    })
   }
 
   give(input: MembershipInput<string>): this {

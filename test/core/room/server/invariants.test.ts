@@ -32,6 +32,18 @@ function having(
   return conversation
 }
 
+/** Once everyone has left, the room must admit as many members as a new one. */
+function expectFullCapacity(room: Room): void {
+  for (const person of room.people) {
+    person.closes()
+  }
+  expect(room.host.count).toBe(0)
+
+  const newcomers = Array.from({ length: TIGHT.peersMax ?? 0 }, () => new Person('newcomer').joins(room))
+  expect(room.present().length).toBe(newcomers.length)
+  expectAgreement(room)
+}
+
 /** Describes an effect as text, so that effects with different member objects can be compared. */
 function described(effect: RoomEffect): string {
   return Object.entries(effect)
@@ -47,12 +59,13 @@ describe('under random sequences of actions', () => {
   it('the room has one member per connection, and each member sees exactly the others (invariants 1 and 3)', () => {
     fc.assert(
       fc.property(conversations, (steps) => {
-        having(steps, ({ room }) => {
+        const conversation = having(steps, ({ room }) => {
           expectAgreement(room)
           expect(room.host.count).toBeLessThanOrEqual(TIGHT.peersMax ?? 0)
           const connections = [...room.host.all()].map(({ peer, session }) => toHex(peer) + toHex(session))
           expect(new Set(connections).size).toBe(connections.length)
         })
+        expectFullCapacity(conversation.room)
       }),
       { numRuns: 300 },
     )

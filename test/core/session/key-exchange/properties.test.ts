@@ -9,6 +9,8 @@ import {
   KeyExchangeMachine,
   type TaskResult,
 } from '../../../../protocol/core/session/key-exchange/machine.ts'
+import { expectReleased } from '../../../support/released.ts'
+import { KEY_EXCHANGE } from '../../resources.ts'
 
 type Begun = Extract<KeyExchangeEffect, { kind: 'begin' }>
 const TYPES = ['m1', 'm2', 'm3', 'join', 'accept'] as const
@@ -209,7 +211,7 @@ describe('the key exchange machine', () => {
 
   it('stops and releases all tasks when no more messages arrive', () => {
     fc.assert(
-      fc.property(fc.boolean(), fc.array(step, { maxLength: 80 }), (ours, steps) => {
+      fc.property(fc.boolean(), fc.array(step, { maxLength: 80, size: 'max' }), (ours, steps) => {
         const run = new Run(ours)
         for (const each of steps) run.takes(each)
         for (let path = 0; path <= 120; path++) run.takes({ what: 'down', a: 0, b: path, c: 0 })
@@ -217,6 +219,7 @@ describe('the key exchange machine', () => {
         expect(run.machine.wakeAtMs).toBeUndefined()
         expect(run.machine.isBusy).toBe(false)
         expect(run.watch.tasks.size).toBe(0)
+        expectReleased(run.machine, KEY_EXCHANGE)
       }),
       { numRuns: 1_000 },
     )

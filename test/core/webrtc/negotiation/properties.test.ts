@@ -79,6 +79,15 @@ function lives(steps: readonly Step[], seed: number): Pair {
   return pair
 }
 
+/** Closing must leave neither a connection nor a pending wake-up. */
+function expectCleanClose(pair: Pair): void {
+  for (const party of pair.parties) {
+    pair.give(party, { kind: 'close' })
+    expect(party.browser).toBeUndefined()
+    expect(party.machine.wakeAtMs).toBeUndefined()
+  }
+}
+
 describe('two peers with unreliable signals', () => {
   it('end up with the same open connection after the network recovers', () => {
     fc.assert(
@@ -88,6 +97,7 @@ describe('two peers with unreliable signals', () => {
         for (const party of pair.parties) pair.connects(party)
         pair.after(2 * ATTEMPT_RETRY_MAX_MS)
         expect(pair.bothOpen).toBe(true)
+        expectCleanClose(pair)
       }),
       { numRuns: 500 },
     )
@@ -106,6 +116,7 @@ describe('two peers with unreliable signals', () => {
           }
         }
         expect(pair.parties.every(({ machine }) => machine.state.kind !== 'open')).toBe(true)
+        expectCleanClose(pair)
       }),
       { numRuns: 200 },
     )
@@ -128,6 +139,7 @@ describe('two peers with unreliable signals', () => {
           }
           pair.after(ATTEMPT_TIMEOUT_MS)
           expect(pair.other.machine.state.kind).not.toBe('attempting')
+          expectCleanClose(pair)
         },
       ),
       { numRuns: 200 },

@@ -1,0 +1,58 @@
+// The core's accounting: what each part must have released once it has no work left. Properties and
+// schedules end by checking these lists, so add every new counter or queue here.
+
+import type { Resources } from '../support/released.ts'
+
+export const LINK: Resources = [
+  'bytesInFlight',
+  '#owed',
+  { '#held.*': ['bytes'] },
+  { '#sending.*': ['waitingMessages', 'inFlight', 'resendAtMs'] },
+  { '#receiving.lanes.*': ['#early', '#earlyBytes', '#undecided'] },
+]
+
+export const STREAMS: Resources = ['#streams', '#mine', '#unsettled', '#unsettledBytes', 'wakeAtMs']
+
+export const SEND_QUEUE: Resources = ['#urgent', '#relayed', '#bytes', '#relayedCost']
+
+export const KEY_EXCHANGE: Resources = ['#answers', { '#paths': ['#paths', '#accepting'] }]
+
+export const GROUP_SESSION: Resources = ['#openingBytes', { '#budget': ['#bytes'] }]
+
+export const ROOM_OUTBOX: Resources = ['#unsettled', '#unconfirmed', '#unsent']
+
+export const ROOM_INBOX: Resources = ['#repairs', '#frameBytes']
+
+export const MEMBERSHIP: Resources = ['#held', '#heldBytes']
+
+const CHANNELS: Resources = [
+  'unsent',
+  '#waitingBytes',
+  '#waitingBytesOf',
+  '#chargedTo',
+  '#busy',
+  { '#requests': ['#waiting', '#unanswered'] },
+]
+
+const ROOM_DELIVERY: Resources = [
+  '#pending',
+  '#unfinished',
+  { '#outbox.#machine': ROOM_OUTBOX, '#inbox.#machine': ROOM_INBOX },
+]
+
+const PEER_LINK: Resources = [
+  { '#deliveries': ['#open'] },
+  { '#link': ['bytesInFlight', { '#held.*': ['bytes'] }] },
+  { secure: ['#held', '#heldBytes', '#openingBytes'] },
+]
+
+/** A client that is still in its rooms, and whose calls have all settled. */
+export const IDLE_CLIENT: Resources = [
+  '#leaving',
+  { 'views.*': [{ channels: CHANNELS, delivery: ROOM_DELIVERY, '#machine': MEMBERSHIP }] },
+  { 'connections.*': ['#sealing', { 'machine.outgoing': SEND_QUEUE }] },
+  { 'links.all.*': PEER_LINK },
+  { 'streams.#links.*': ['#open', { '#machine': STREAMS }] },
+]
+
+export const CLOSED_CLIENT: Resources = ['rooms', 'views', 'connections', { links: ['all'] }]
