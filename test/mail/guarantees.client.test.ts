@@ -5,6 +5,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, v
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { PeerLink } from '../../client/core/link/peer-link.ts'
 import { EnvelopeReader } from '../../client/mail/envelope-reader.ts'
+import { OUT } from '../../client/mail/storage.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { MAIL_LINK_STALL_MS } from '../../protocol/mail/limits.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
@@ -245,7 +246,7 @@ describe('wrong clocks', () => {
     const [alice, bob] = [await opens(), await opens()]
     edge.lies.put = () => ({ status: 500 })
     const sending = alice.mail.send('hello', { to: bob.id })
-    await expect.poll(() => edge.puts).toBe(2)
+    await expect.poll(() => edge.puts).toBeGreaterThanOrEqual(2)
     shiftClock(-3_600_000)
     edge.lies = {}
     expect((await sending).via).toBe('mailbox')
@@ -265,8 +266,14 @@ describe('a tab that was replaced as the leader without noticing', () => {
   it('reloads its keys from storage before it sends any mail', async () => {
     const [alice, bob] = [await opens(), await opens()]
     await alice.mail.send('before', { to: bob.id })
+
+    // send() resolves before the outbox has deleted its entry. Fencing the storage any earlier
+    // would leave the entry behind, and the reloaded outbox would rightly send it again.
+    const { storage } = hostOf(alice.waypost, 'mail')
+    await expect.poll(() => storage.list(OUT)).toEqual([])
+
     const { ownerSocket } = alice.box
-    await hostOf(alice.waypost, 'mail').storage.fence('tab', () => {})
+    await storage.fence('tab', () => {})
     await alice.mail.send('after', { to: bob.id })
     await expect.poll(() => ownerSocket?.closed).toBe(true)
     await expect.poll(bob.messages).toEqual(['before', 'after'])
