@@ -10,6 +10,7 @@ import { encodePutBatch } from '../../protocol/mail/frames.ts'
 import { MAILBOX_FREE_DRAWS, MAILBOX_SOURCE_DRAWS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
 import { fetchEdge, ORIGIN } from '../support/edge/request.ts'
+import { freezeClock } from '../support/frozen-clock.ts'
 import { allows, publishes } from './http.edge.ts'
 import { mailboxObject } from './mailbox-objects.edge.ts'
 import { KIB, type MailOwner, newEnvelope, newOwner, publicationOf, workProof } from './participants.ts'
@@ -83,6 +84,7 @@ it('once the free prekeys are used up, each prekey requires a new proof of work 
   }))
 
 it('a mailbox closes its socket if the owner floods it with frames that delete nothing', async () => {
+  freezeClock()
   const socket = await MailSocket.owner(await newOwner())
   for (let n = 0; n < 2 * TOKENS_BURST; n++) socket.send({ kind: 'ack', ids: [] })
   expect((await socket.closing()).reason).toBe('flooding')

@@ -11,6 +11,7 @@ import { MAIL_BATCH_ENVELOPES_MAX } from '../../protocol/mail/limits.ts'
 import { MAILBOX_FRAME_BYTES_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { askWith, deployedWith } from '../core/signaling-room/rooms.edge.ts'
 import { type Answered, fetchEdge, ORIGIN } from '../support/edge/request.ts'
+import { freezeClock } from '../support/frozen-clock.ts'
 import { allows, asOwner, put } from './http.edge.ts'
 import { contactPut, idOf, type MailOwner, newEnvelope, newOwner, workProof } from './participants.ts'
 import { pathOf } from './socket.edge.ts'
@@ -57,6 +58,7 @@ it.for([
   'ends a batch at an envelope that is refused as $code, and reports that when the rest is sent again',
   ({ code, accepted, vars, envelope }) =>
     deployedWith(vars, async () => {
+      freezeClock()
       const { owner, puts } = await mailboxAndPuts(6)
       if (envelope !== undefined) puts[accepted] = { ...puts[accepted]!, envelope: envelope() }
       const expected = await idsOf(puts.slice(0, accepted))
@@ -79,6 +81,7 @@ it('verifies only one proof of work per request, even if it is a replay', () =>
 
 it('draws exactly the cost of a batch from the budget, and refunds the envelopes that it does not store', () =>
   deployedWith({ MAILBOX_MESSAGES_MAX: '4' }, async () => {
+    freezeClock()
     const ledger = serviceClient<BudgetService>(env as unknown as ServiceEnv, 'budget')
     const [first, second] = [await mailboxAndPuts(7), await mailboxAndPuts(3)]
     const before = (await ledger.status()).today.bytes

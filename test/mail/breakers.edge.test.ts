@@ -10,6 +10,7 @@ import {
 import { shedder } from '../../workers/core/middleware/load-shedding.ts'
 import { Metrics } from '../support/edge/metrics.ts'
 import { fetchEdge } from '../support/edge/request.ts'
+import { freezeClock } from '../support/frozen-clock.ts'
 import { allows, asOwner } from './http.edge.ts'
 import { mailboxObject } from './mailbox-objects.edge.ts'
 import { newOwner } from './participants.ts'
@@ -31,6 +32,7 @@ async function mailbox(broken = false) {
 
 describe('the circuit breaker for mailboxes', () => {
   it('pauses calls to the failing mailbox only, and probes it until it recovers', async () => {
+    const clock = freezeClock()
     const [bad, good] = [await mailbox(true), await mailbox()]
     for (let i = 0; i < OBJECT_CALLS_MIN; i++) expect((await reads(bad)).body.error.code).toBe('internal')
     const { status, headers, body } = await reads(bad)
@@ -48,7 +50,8 @@ describe('the circuit breaker for mailboxes', () => {
       storage.sql.exec('ALTER TABLE lost RENAME TO envelopes'),
     )
     const well = async () => expect((await reads(bad)).status).toBe(200)
-    await vi.waitFor(well, { timeout: 20_000, interval: 100 })
+    clock.advance(body.error.retryAfterMs ?? 0)
+    await well()
     await well()
     const after = await Metrics.read()
     expect(after.value('waypost_failing_objects', { class: 'RelayMailbox', state: 'open' })).toBe(0)

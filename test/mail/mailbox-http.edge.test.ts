@@ -8,6 +8,7 @@ import { encodePutBatch } from '../../protocol/mail/frames.ts'
 import { MAILBOX_FREE_DRAWS } from '../../protocol/mail/mailbox/limits.ts'
 import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
 import { fetchEdge, ORIGIN } from '../support/edge/request.ts'
+import { freezeClock } from '../support/frozen-clock.ts'
 import { passFor } from '../support/passes.ts'
 import { allows, asOwner, OCTETS, post, publishes, put } from './http.edge.ts'
 import { onDisk } from './mailbox-objects.edge.ts'
@@ -33,6 +34,7 @@ const bytesIn = (text: unknown) => fromBase64url(text as string) as Uint8Array<A
 
 describe('a mailbox over HTTP', () => {
   it('stores an envelope from a contact, and deletes it after the owner acknowledges it', async () => {
+    freezeClock()
     const owner = await openOwner()
     const envelope = newEnvelope()
     const request = await contactPut(owner, { envelope, priority: 'high' })

@@ -2,12 +2,15 @@
 // numbers to the metrics service.
 
 import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
+import { env } from 'cloudflare:workers'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
+import { flushMetrics } from '../../workers/monitoring/isolate-report.ts'
 import { service } from '../monitoring/network.edge.ts'
 import { fetchEdge } from '../support/edge/request.ts'
 import { meterOf } from '../support/edge/row-meter.ts'
+import { freezeClock } from '../support/frozen-clock.ts'
 import { seeded } from '../support/seeded-random.ts'
 import { allows, asOwner, put } from './http.edge.ts'
 import { letEnd, mailboxObject, metricsObject } from './mailbox-objects.edge.ts'
@@ -147,9 +150,13 @@ describe('GET /network/queue/stats', () => {
 
 describe('cost of mailbox statistics', () => {
   it('the metrics service writes one row per envelope if the owner is connected, and two otherwise', async () => {
+    freezeClock()
     const owner = await newOwner('priced')
     await allows(owner)
     await reaches('priced', { mailboxes: 1 })
+
+    // The Worker's own report would add a row if it fell due during the measurement.
+    await flushMetrics(env as never)
     const rows = await meterOf(metricsObject())
     const request = await contactPut(owner)
     await put(owner, request)

@@ -9,6 +9,7 @@ import { roomObject } from '../core/signaling-room/rooms.edge.ts'
 import { fetchEdge } from '../support/edge/request.ts'
 import { meterOf } from '../support/edge/row-meter.ts'
 import { joinOf, newPeer, RoomSocket } from '../support/edge/socket.ts'
+import { freezeClock } from '../support/frozen-clock.ts'
 import { offerOf } from '../support/passes.ts'
 import {
   asAdmin,
@@ -226,8 +227,12 @@ describe('a room with a hostile member', () => {
       const network = 'hurry'
       const { a } = await pair(network)
       a.sendBytes(encodeFeatureMessage({ feature: 'network', bytes: Uint8Array.of(9, 9) }))
+
+      const clock = freezeClock()
       for (let times = 0; times < 10; times++) report(a)
       await a.settled()
+      clock.release()
+
       await eventually(async () => {
         report(a)
         const { refusals } = (await health(network)) as { refusals: Record<string, number> }
@@ -256,6 +261,7 @@ describe('a room with a hostile member', () => {
   })
 
   it('disconnects a member that floods the room with reports', async () => {
+    freezeClock()
     await watched(
       async () => {
         const network = 'flood'

@@ -12,6 +12,7 @@ import { privateMailboxId, storedId } from '../../protocol/private/crypto/mailbo
 import type { HopList } from '../../protocol/private/directory.ts'
 import { fetchEdge } from '../support/edge/request.ts'
 import { newPeer } from '../support/edge/socket.ts'
+import { freezeClock } from '../support/frozen-clock.ts'
 import { hash, passFor } from '../support/passes.ts'
 
 const APPLICATION = { users: 5, records: [toBase64url(new Uint8Array(HOP_RECORD_BYTES))] }
@@ -60,6 +61,7 @@ it("looks up a hop's autonomous system at the edge, and lets each system hold at
 })
 
 it('omits hop records that the caller already has, keeps them through hibernation, and removes a silent hop', async () => {
+  freezeClock()
   await post('quiet', 'hops', newPeer(), APPLICATION)
   await evictDurableObject(directoryOf('quiet'))
   const { atMs, hops } = await list('quiet')
@@ -116,6 +118,7 @@ it('refuses callers without a pass, and invalid bodies', async () => {
 })
 
 it("accepts envelopes only with the mailbox's current access key, and shows them only to its owner", async () => {
+  freezeClock()
   const [owner, hop, oldKey, newKey, salt] = [newPeer(), newPeer(), newPeer(), newPeer(), newPeer().slice(16)]
   const mailbox = await privateMailboxId(hash, owner, salt)
   const visit = async (more: object, peer = owner) =>

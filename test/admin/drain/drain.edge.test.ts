@@ -5,6 +5,7 @@ import { DRAIN_NOTICE_MS } from '../../../protocol/admin/drain/limits.ts'
 import { ADMIN, administered } from '../../support/edge/admin.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
 import { RoomSocket } from '../../support/edge/socket.ts'
+import { freezeClock } from '../../support/frozen-clock.ts'
 
 const drain = (method: string, headers = {}) =>
   administered(() => fetchEdge('/v1/drain', { method, headers }))
@@ -15,11 +16,14 @@ it('only an administrator can start or end a drain', async () => {
 })
 
 it('a drain notifies clients, keeps rooms open, and can be undone', async () => {
+  const clock = freezeClock()
   const leaveInMs = (await drain('PUT', ADMIN)).body.leaveInMs as number
-  expect(leaveInMs).toBeGreaterThan(DRAIN_NOTICE_MS - 5_000)
+  expect(leaveInMs).toBe(DRAIN_NOTICE_MS)
+
+  clock.advance(1_000)
   await (await RoomSocket.join('drained')).welcomed()
   expect((await drain('GET')).body.drained).toBe(true)
-  expect((await drain('PUT', ADMIN)).body.leaveInMs).toBeLessThan(leaveInMs)
+  expect((await drain('PUT', ADMIN)).body.leaveInMs).toBe(leaveInMs - 1_000)
   await drain('DELETE', ADMIN)
   expect((await drain('GET')).body).toEqual({ drained: false })
 })

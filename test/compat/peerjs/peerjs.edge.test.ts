@@ -11,6 +11,7 @@ import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { later, testCompatRules } from '../../support/edge/compat-rules.ts'
 import { jsonClient } from '../../support/edge/json-client.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
+import { freezeClock } from '../../support/frozen-clock.ts'
 import { TOKEN_SECRET } from '../../support/tokens.ts'
 
 const { frameLengthMax, silenceMs } = SIGNALING_LIMITS
@@ -46,6 +47,7 @@ it('a silent peer loses its id', async () => {
 })
 
 it('an offer is delivered to a peer that connects late, and expires if the peer never connects', async () => {
+  freezeClock()
   const caller = await peer('caller')
   caller.send(offer('late'))
   await expect.poll(async () => (await shardOf('late').probe()).waiting).toBe(1)

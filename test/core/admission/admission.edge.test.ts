@@ -15,6 +15,7 @@ import {
 } from '../../../protocol/core/wire/frame-registry.ts'
 import type { JoinFrame } from '../../../protocol/core/wire/frames.ts'
 import { newPeer, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
+import { freezeClock } from '../../support/frozen-clock.ts'
 import { offerOf, passFor, readPass } from '../../support/passes.ts'
 import { deployedWith, roomObject } from '../signaling-room/rooms.edge.ts'
 
@@ -180,6 +181,7 @@ describe('a renewed pass', () => {
   })
 
   it('cannot be requested faster than the rate limit', async () => {
+    freezeClock()
     const member = await RoomSocket.join('greedy')
     await member.welcomed()
     const most = Math.floor(TOKENS_BURST / (TOKEN_COST.message + TOKEN_COST.pass))
@@ -189,6 +191,6 @@ describe('a renewed pass', () => {
       refusedType: FRAME.passWanted,
     })
     const given = member.frames.filter(({ kind }) => kind === 'pass').length
-    expect(given).toBeLessThanOrEqual(most + 1)
+    expect(given).toBeLessThanOrEqual(most)
   })
 })

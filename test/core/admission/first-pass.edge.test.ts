@@ -19,6 +19,7 @@ import { peerIdOf, sessionOf } from '../../../protocol/core/identity/keys.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
 import type { JoinFrame } from '../../../protocol/core/wire/frames.ts'
 import { joinOf, newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
+import { freezeClock } from '../../support/frozen-clock.ts'
 import { readPass } from '../../support/passes.ts'
 import { deployedWith } from '../signaling-room/rooms.edge.ts'
 
@@ -111,6 +112,7 @@ describe('a first-time visitor', () => {
   })
 
   it('must do a proof of work if its IP address has used up its free passes', async () => {
+    freezeClock()
     await deployedWith({ FREE_PASSES_PER_HOUR: '2', PROOF_OF_WORK_BITS: '3' }, async () => {
       const address = '192.0.2.77'
       for (let visit = 0; visit < 2; visit++) {
@@ -176,6 +178,7 @@ describe('a signed pass request', () => {
 })
 
 it('the edge verifies signed pass requests only while the client’s IP address has free passes left', async () => {
+  freezeClock()
   await deployedWith({ FREE_PASSES_PER_HOUR: '3' }, async () => {
     const { join, request } = await newVisitor()
     const codes: string[] = []

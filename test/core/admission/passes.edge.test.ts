@@ -19,6 +19,7 @@ import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { peerIdOf } from '../../../protocol/core/identity/keys.ts'
 import { fetchDescribed } from '../../support/edge/openapi-response.ts'
+import { freezeClock } from '../../support/frozen-clock.ts'
 import { bidForPass, readPass } from '../../support/passes.ts'
 import { askWith, deployedWith } from '../signaling-room/rooms.edge.ts'
 
@@ -113,6 +114,7 @@ describe('POST /v1/passes', () => {
 
   it('refuses an expired, forged or modified request', () =>
     easily(async () => {
+      freezeClock()
       const keys = await edgeKeys(
         hash,
         parseSecret((env as { PASS_SECRET?: string }).PASS_SECRET ?? '') as Uint8Array,
@@ -237,19 +239,19 @@ describe('the cost of issuing a pass', () => {
     while (!searcher.step(10_000));
     const proofOfWork = searcher.proofOfWork()
     const signature = await key.sign(audience, binding)
-    const times = { proofOfWork: 0, signature: 0 }
+
+    const durationsMs: number[] = []
     // In production, a Worker's clock advances only during I/O. In tests it runs normally, so we can measure CPU time.
     for (let i = 0; i < 20; i++) {
       const began = performance.now()
       expect(await isValidProofOfWork(hash, challenge, binding, proofOfWork)).toBe(true)
-      const between = performance.now()
       expect(await signatures.verify(key.publicKey, audience, binding, signature)).toBe(true)
-      times.proofOfWork += (between - began) / 20
-      times.signature += (performance.now() - between) / 20
+      durationsMs.push(performance.now() - began)
     }
     // The free plan allows 10 ms of CPU time per request. On two busy cores we measured 0.3 ms for the proof of work and 0.15 ms for the
     // signature.
-    expect(times.proofOfWork + times.signature).toBeLessThan(10)
+    // Other processes can only add time, so the fastest round is closest to the CPU time.
+    expect(Math.min(...durationsMs)).toBeLessThan(10)
   })
 })
 

@@ -7,6 +7,7 @@ import { CLASS_CALLS_MIN } from '../../../protocol/core/edge/circuit-breaker/cir
 import { Metrics } from '../../support/edge/metrics.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
 import { joinOf, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
+import { freezeClock } from '../../support/frozen-clock.ts'
 import { offerOf } from '../../support/passes.ts'
 
 async function joinRefusal(room: string) {
@@ -17,6 +18,7 @@ async function joinRefusal(room: string) {
 
 describe('the circuit breaker of an object class', () => {
   it('refuses joins while the class is failing, but still allows calls from the health route', async () => {
+    const clock = freezeClock()
     const failing = vi.spyOn(SignalingRoom.prototype, 'fetch').mockImplementation(() => {
       throw new Error('no room')
     })
@@ -26,14 +28,16 @@ describe('the circuit breaker of an object class', () => {
     const { code, frames } = await joinRefusal('busy')
     failing.mockRestore()
     expect(code).toBe('edge-busy')
-    expect(frames.find(({ kind }) => kind === 'refusal')).toMatchObject({ retryAfterMs: expect.any(Number) })
+    const retryAfterMs = frames.find((frame) => frame.kind === 'refusal')?.retryAfterMs ?? 0
+    expect(retryAfterMs).toBeGreaterThan(0)
     const metrics = await Metrics.read()
     expect(metrics.value('waypost_breaker_state', { class: 'SignalingRoom', state: 'open' })).toBe(1)
     expect(metrics.value('waypost_dependency_health', { class: 'SignalingRoom', health: 'unhealthy' })).toBe(
       1,
     )
     expect((await fetchEdge('/health')).status).toBe(200)
-    const joins = async () => (await RoomSocket.join('again')).welcomed()
-    await vi.waitFor(joins, { timeout: 20_000, interval: 200 })
+
+    clock.advance(retryAfterMs)
+    await (await RoomSocket.join('again')).welcomed()
   })
 })

@@ -179,7 +179,10 @@ describe('Cloudflare’s rate limiter', () => {
   it('is consulted first if it is configured, except for critical requests', () =>
     deployedWith({ RATE_ADDRESS_PER_SECOND: 0 }, async () => {
       const from = newAddress()
-      const got = await codes(() => ask('/v1/bootstrap', { from }), 52)
+
+      // The limiter allows 50 requests in each window of the real clock, which we cannot freeze. If
+      // a new window begins meanwhile, one of the two still gets more than that.
+      const got = await codes(() => ask('/v1/bootstrap', { from }), 2 * 50 + 1)
       expect(got.filter((code) => code === 'rate-limited').length).toBeGreaterThan(0)
       expect((await ask('/health', { from })).status).toBe(200)
       expect((await ask('/v1/bootstrap', { from: newAddress() })).status).toBe(200)

@@ -10,6 +10,7 @@ import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table
 import { TURN_REQUESTS_BURST, TURN_REQUESTS_PER_SECOND } from '../../../protocol/core/edge/turn/limits.ts'
 import type { RawCoreSettings } from '../../../workers/core/settings/settings.ts'
 import { coturnServer, hmac, rankTurnServers } from '../../../workers/core/turn/provider.ts'
+import { freezeClock } from '../../support/frozen-clock.ts'
 import { passFor, type TestPass } from '../../support/passes.ts'
 import { deployedWith } from '../signaling-room/rooms.edge.ts'
 
@@ -104,6 +105,7 @@ describe('GET /v1/turn', () => {
   })
 
   it('rate-limits requests per pass, and reports when to retry', async () => {
+    freezeClock()
     await deployedWith(COTURN, async () => {
       const subject = someone()
       for (let asked = 0; asked < TURN_REQUESTS_BURST; asked++) expect((await ask(subject)).status).toBe(200)

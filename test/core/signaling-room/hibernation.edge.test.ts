@@ -5,6 +5,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { allSettled, newPeer, RoomSocket } from '../../support/edge/socket.ts'
+import { freezeClock } from '../../support/frozen-clock.ts'
 import { Conversation, type FrameStep, PEOPLE, type Step } from './conversation.edge.ts'
 import { deployedWith, roomObject, UNLIMITED } from './rooms.edge.ts'
 
@@ -120,13 +121,15 @@ describe('hibernation', () => {
   })
 
   it('members that stopped pinging before hibernation are removed afterwards', async () => {
+    // The runtime stamps pings with the real time, so the test starts in the past.
+    const clock = freezeClock(Date.now() - 1_050)
     await deployedWith({ PRESENCE_TIMEOUT_MS: 1_000 }, async () => {
       const alice = await RoomSocket.join('dozing')
       await alice.welcomed()
       const bob = await RoomSocket.join('dozing')
       await bob.welcomed()
       await evictDurableObject(roomObject('dozing'))
-      await scheduler.wait(1_050)
+      clock.advance(1_050)
       alice.sendBytes('ping')
       await alice.nextText()
       alice.send({ kind: 'sweep' })
@@ -136,6 +139,7 @@ describe('hibernation', () => {
   })
 
   it('does not reset the rate limit', async () => {
+    freezeClock()
     // The burst allowance is eight messages, which is exactly what one round sends. A refusal therefore proves that the room remembers the
     // earlier rounds.
     await deployedWith({ ROOM_TOKENS_PER_SECOND: 4 }, async () => {

@@ -4,6 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { slotOf } from '../../../protocol/core/wire/member-address.ts'
 import { allSettled, newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
+import { freezeClock } from '../../support/frozen-clock.ts'
 import { deployedWith } from './rooms.edge.ts'
 
 describe('a reconnecting peer', () => {
@@ -154,30 +155,29 @@ describe('a socket that a client closes', () => {
 })
 
 describe('a member that stops pinging', () => {
-  // This is the shortest timeout that a deployment can set. The tests wait for it in real time.
   const PRESENCE_TIMEOUT_MS = 1_000
 
   it('is removed at the first sweep after the timeout, while members that ping stay', async () => {
+    // The runtime stamps pings with the real time, so the test starts in the past.
+    const clock = freezeClock(Date.now() - PRESENCE_TIMEOUT_MS)
     await deployedWith({ PRESENCE_TIMEOUT_MS }, async () => {
       const alice = await RoomSocket.join('vanish')
       const { keepAliveMs, presenceTimeoutMs } = await alice.next('welcome')
       expect({ keepAliveMs, presenceTimeoutMs }).toEqual({ keepAliveMs: 333, presenceTimeoutMs: 1_000 })
-      // The room records Bob's last activity at some point between `beganAtMs` and `welcomedAtMs`.
-      const beganAtMs = Date.now()
       const bob = await RoomSocket.join('vanish')
       const { address } = await bob.welcomed()
-      const welcomedAtMs = Date.now()
-      for (;;) {
-        const isOverdue = Date.now() - welcomedAtMs > PRESENCE_TIMEOUT_MS
+
+      const hasLeftAfter = async (ms: number) => {
+        clock.advance(ms)
         alice.sendBytes('ping')
         await alice.nextText()
         alice.send({ kind: 'sweep' })
         await alice.settled()
-        if (alice.frames.some(({ kind }) => kind === 'left')) break
-        expect(isOverdue).toBe(false)
-        await scheduler.wait(50)
+        return alice.frames.some(({ kind }) => kind === 'left')
       }
-      expect(Date.now() - beganAtMs).toBeGreaterThanOrEqual(PRESENCE_TIMEOUT_MS)
+      expect(await hasLeftAfter(PRESENCE_TIMEOUT_MS - 1)).toBe(false)
+      expect(await hasLeftAfter(2)).toBe(true)
+
       expect(await bob.closing()).toEqual({ code: 4009, reason: 'vanished', wasClean: true })
       expect(await alice.next('left')).toEqual({ kind: 'left', address, reason: 'vanished' })
       expect(alice.closed).toBeUndefined()
@@ -185,10 +185,11 @@ describe('a member that stops pinging', () => {
   })
 
   it('is not shown to members that join after the timeout', async () => {
+    const clock = freezeClock()
     await deployedWith({ PRESENCE_TIMEOUT_MS }, async () => {
       const ghost = await RoomSocket.join('ghost')
       await ghost.welcomed()
-      await scheduler.wait(PRESENCE_TIMEOUT_MS + 50)
+      clock.advance(PRESENCE_TIMEOUT_MS + 50)
       const alice = await RoomSocket.join('ghost')
       expect((await alice.welcomed()).roster).toEqual([])
       expect(await ghost.closing()).toMatchObject({ reason: 'vanished' })

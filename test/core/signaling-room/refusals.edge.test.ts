@@ -17,6 +17,7 @@ import {
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../../protocol/core/wire/frames.ts'
 import { allSettled, joinOf, newPeer, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
+import { freezeClock } from '../../support/frozen-clock.ts'
 import { offerOf } from '../../support/passes.ts'
 import { deployedWith } from './rooms.edge.ts'
 
@@ -176,6 +177,7 @@ describe('refused frames', () => {
 
 describe('a member that ignores refusals', () => {
   it('is removed with a reason, and the others see it leave', async () => {
+    freezeClock()
     await deployedWith(FEW_TOKENS, async () => {
       const [alice, bob] = await pair('flood')
       const { address } = bob.view
