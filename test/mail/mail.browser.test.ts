@@ -201,6 +201,9 @@ describe('mail while the leading tab is suspended', () => {
         await expect.poll(async () => (await textsOf(tab)).at(-1)).toBe(text)
       }
       await exchange(first, 'before')
+
+      // A tab that is suspended before it has deleted a handled message leaves a duplicate behind.
+      await expect.poll(() => statusOf(first)).toMatchObject({ inbox: 0, outbox: 0 })
       const resume = await suspend(first)
       await exchange(second, 'meanwhile')
       await exchange(second, 'still suspended')

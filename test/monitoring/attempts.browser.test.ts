@@ -69,9 +69,7 @@ async function meet(chance: number, reports: unknown[] = []): Promise<readonly [
 
 it('pages skip direct connection attempts that have rarely succeeded, but still make and report one in twenty', async () => {
   for (let i = 0; i < 24; i++) await reportFailure(i)
-  await expect
-    .poll(async () => (await attemptInfo('10.4.0.1')).rarelyWorking, { timeout: 10_000 })
-    .toHaveLength(1)
+  await expect.poll(async () => (await attemptInfo('10.4.0.1')).rarelyWorking).toHaveLength(1)
 
   for (const { page } of await meet(0.5))
     await expect
@@ -81,5 +79,5 @@ it('pages skip direct connection attempts that have rarely succeeded, but still 
 
   const reports: unknown[] = []
   await areLinked(...(await meet(0, reports)), 'direct')
-  await expect.poll(() => reports, { timeout: 10_000 }).toEqual([[204, true]])
+  await expect.poll(() => reports).toEqual([[204, true]])
 })

@@ -12,18 +12,11 @@ import { isValidProofOfWork } from '../../../protocol/core/admission/proof-of-wo
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import { TestBrowser } from '../../support/browser.ts'
+import { workDuring } from '../../support/frame-cost.ts'
 import { pageScript } from '../../support/page-script.ts'
 
 declare global {
   var proofs: Pick<typeof Solver, 'solveChallenge'> & Pick<typeof Challenges, 'readChallenge'>
-}
-
-interface Made {
-  readonly proofOfWork: number[]
-  readonly tookMs: number
-  readonly frames: number
-  /** The longest gap between two painted frames. */
-  readonly longestMs: number
 }
 
 const hash = nativeHash(crypto.subtle as unknown as Subtle)
@@ -71,39 +64,35 @@ async function open(workers: 'allowed' | 'forbidden' | 'missing' = 'allowed'): P
   return page
 }
 
-function make(page: Page, challenge: number[]): Promise<Made> {
+function make(page: Page, challenge: number[]): Promise<number[]> {
   return page.evaluate(makeInPage, { challenge, binding: [...BINDING] })
 }
 
 /** Runs in the page. */
-async function makeInPage(task: { challenge: number[]; binding: number[] }): Promise<Made> {
+async function makeInPage(task: { challenge: number[]; binding: number[] }): Promise<number[]> {
   const challenge = proofs.readChallenge(Uint8Array.from(task.challenge))
   if (challenge === undefined) throw new Error('no challenge')
-  let [frames, longestMs, lastMs, going] = [0, 0, performance.now(), true]
-  const painted = () => {
-    const nowMs = performance.now()
-    longestMs = Math.max(longestMs, nowMs - lastMs)
-    lastMs = nowMs
-    frames++
-    if (going) requestAnimationFrame(painted)
+
+  let isSolving = true
+  const paint = () => {
+    if (isSolving) {
+      requestAnimationFrame(paint)
+    }
   }
   await new Promise(requestAnimationFrame)
-  lastMs = performance.now()
-  requestAnimationFrame(painted)
-  const beganMs = performance.now()
+  paint()
+
   const proofOfWork = await proofs.solveChallenge(challenge, Uint8Array.from(task.binding))
-  const tookMs = performance.now() - beganMs
-  going = false
-  longestMs = Math.max(longestMs, performance.now() - lastMs)
-  return { proofOfWork: [...proofOfWork], tookMs, frames, longestMs }
+  isSolving = false
+  return [...proofOfWork]
 }
 
-const isGood = (made: Made, challenge: number[], bits: number) =>
+const isGood = (proofOfWork: number[], challenge: number[], bits: number) =>
   isValidProofOfWork(
     hash,
     { bytes: Uint8Array.from(challenge), bits, scope: 1, timeMs: 0 },
     BINDING,
-    Uint8Array.from(made.proofOfWork),
+    Uint8Array.from(proofOfWork),
   )
 
 describe('a proof of work at the default difficulty', () => {
@@ -114,13 +103,15 @@ describe('a proof of work at the default difficulty', () => {
       const page = await open(workers)
       const begun: string[] = []
       page.on('worker', (worker) => begun.push(worker.url()))
-      const made = await make(page, challenge)
-      expect(await isGood(made, challenge, PROOF_OF_WORK_BITS)).toBe(true)
+      const work = await workDuring(page, async () => {
+        const made = await make(page, challenge)
+        expect(await isGood(made, challenge, PROOF_OF_WORK_BITS)).toBe(true)
+      })
+
       expect(begun.filter((url) => url.startsWith('blob:'))).toHaveLength(workers === 'allowed' ? 1 : 0)
-      // An idle page paints every 17 ms. On a busy machine some frames are late.
-      expect(made.longestMs).toBeLessThan(250)
-      expect(made.frames).toBeGreaterThan(made.tookMs / 100)
-      expect(made.tookMs).toBeLessThan(30_000)
+      // These are CPU times, so other processes cannot make the page look unresponsive.
+      expect(work.longestTaskMs).toBeLessThan(250)
+      expect(work.perFrameMs).toBeLessThan(100)
     },
   )
 })
@@ -141,18 +132,18 @@ describe('an aborted proof of work', () => {
         const stop = new AbortController()
         const made = proofs.solveChallenge(hard, Uint8Array.from(binding), { signal: stop.signal })
         await new Promise((resolve) => setTimeout(resolve, 300))
-        const atMs = performance.now()
         stop.abort()
-        const code = await made.then(
+
+        const code = made.then(
           () => 'made',
           (error) => error.code,
         )
-        return { code, afterMs: performance.now() - atMs }
+        const late = new Promise((resolve) => setTimeout(resolve, 100, 'still working'))
+        return Promise.race([code, late])
       },
       { challenge: challengeOf(22), binding: [...BINDING] },
     )
-    expect(answer.code).toBe('aborted')
-    expect(answer.afterMs).toBeLessThan(100)
+    expect(answer).toBe('aborted')
     await expect.poll(() => running).toBe(0)
   })
 

@@ -33,7 +33,7 @@ afterAll(() => Promise.all((edges ?? []).map((edge) => edge.stop())))
 
 describe('a peer whose network goes silent', () => {
   /** Returns how long it takes for three other members to show the peer as reconnecting. */
-  async function measure(edge: LocalEdge): Promise<number> {
+  async function measure(edge: LocalEdge, { comesBack = false } = {}): Promise<number> {
     const proxy = await FlakyProxy.before(edge.port)
     const name = newRoom()
     const others: Member[] = []
@@ -48,15 +48,27 @@ describe('a peer whose network goes silent', () => {
     const tookMs = performance.now() - beganAtMs
     for (const { left } of others)
       await expect.poll(() => left, { timeout: RECONNECT_GRACE_MS + 5_000 }).toEqual([waypost.id])
+
+    if (comesBack) {
+      proxy.speak()
+      for (const { room } of others) {
+        const presence = () => room.peers.find(({ id }) => id === waypost.id)?.presence
+        await expect.poll(presence, { timeout: RECONNECT_GRACE_MS + 5_000 }).toEqual({ name: 'Ada' })
+      }
+    }
+
     await waypost.close()
     await proxy.close()
     return tookMs
   }
 
-  it('is shown as reconnecting within 45 s, or sooner with a lower PRESENCE_TIMEOUT_MS, and is later removed', {
+  it('is shown as reconnecting within 45 s, or sooner with a lower PRESENCE_TIMEOUT_MS, is later removed, and has its presence again when it returns', {
     tags: ['slow'],
   }, async () => {
-    const [byDefault, configured] = await Promise.all([measure(edges[0]), measure(edges[1])])
+    const [byDefault, configured] = await Promise.all([
+      measure(edges[0]),
+      measure(edges[1], { comesBack: true }),
+    ])
     process.stdout.write(
       `presence: noticed after ${Math.round(byDefault)} ms, or ${Math.round(configured)} ms with 3,000 ms\n`,
     )
@@ -89,25 +101,5 @@ describe('a client whose network fails', () => {
     await expect.poll(() => idsIn(alice)).toEqual([bob.waypost.id])
     await bob.waypost.close()
     await proxy.close()
-  })
-
-  it('restores its presence when it returns to a room that had removed it', {
-    tags: ['slow'],
-  }, async () => {
-    const proxy = await FlakyProxy.before(edges[1].port)
-    const name = newRoom()
-    const alice = await join(edges[1].url, name)
-    const bob = await join(proxy.url, name)
-    await expect.poll(() => alice.room.peers[0]?.presence).toEqual({ name: 'Ada' })
-    proxy.goSilent()
-    await expect.poll(() => alice.left, { timeout: 2 * RECONNECT_GRACE_MS }).toEqual([bob.waypost.id])
-    proxy.speak()
-    await expect.poll(() => idsIn(alice), { timeout: RECONNECT_GRACE_MS }).toEqual([bob.waypost.id])
-    try {
-      await expect.poll(() => alice.room.peers[0]?.presence, { timeout: 5_000 }).toEqual({ name: 'Ada' })
-    } finally {
-      await bob.waypost.close()
-      await proxy.close()
-    }
   })
 })

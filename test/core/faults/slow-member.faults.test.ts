@@ -72,7 +72,8 @@ it('a slow member does not delay other members, and the edge queues only a limit
   const bytes = relayed().reduce((sum, frame) => sum + encode(frame).length, 0)
   slow.send(encode({ kind: 'drained', bytes }))
   // Once the slow member reports how many bytes it has read, it receives messages again.
-  alice.member.send({ kind: 'relay', address: alice.address, payload: utf8('and') })
+  // This message follows the report on the same socket, so it shows that the room has the report.
+  slow.send(encode({ kind: 'relay', address: alice.address, payload: utf8('drained') }))
   await alice.member.next('relay')
   alice.member.send({ kind: 'relay', address, payload: utf8('welcome back') })
   await slow.until(() => chunks().length === taken + 1)

@@ -101,8 +101,11 @@ describe('two pages', () => {
     const [alice, bob] = await Promise.all([PageClient.open(browser), PageClient.open(browser)])
     const offers = await Promise.all([alice, bob].map(countOffers))
     const room = newRoom()
-    const joining = alice.joins(edge.url, room)
-    await Promise.all([alice.page.waitForRequest(/v1\/bootstrap/, { timeout: 4_000 }), joining])
+    const requests: string[] = []
+    alice.page.on('request', (request) => requests.push(request.url()))
+    await alice.joins(edge.url, room)
+    await expect.poll(() => requests.join(), { timeout: 4_000 }).toContain('v1/bootstrap')
+
     await bob.joins(edge.url, room)
     await alice.sends('welcome')
     await areLinked(alice, bob, 'direct')

@@ -59,8 +59,9 @@ function startCounting(alice: PageClient, bob: PageClient): Promise<() => Promis
     )
 }
 
-async function expectCounted(bob: PageClient, count: number): Promise<void> {
-  expect(count).toBeGreaterThan(20)
+async function expectCounted(bob: PageClient, stop: () => Promise<number>): Promise<void> {
+  await bob.receives(20)
+  const count = await stop()
   expect(await bob.messages()).toEqual(Array.from({ length: count }, (_, n) => n))
 }
 
@@ -77,7 +78,7 @@ describe('a direct path', () => {
     await bob.receives(heard + 10)
     await Promise.all([muteDirectPath(alice, false), muteDirectPath(bob, false)])
     await alice.reaches(bob, 'direct', 20_000)
-    await expectCounted(bob, await stop())
+    await expectCounted(bob, stop)
   })
 
   it('is replaced by the faster relay while it is slow, and used again when it is fast', {
@@ -100,7 +101,7 @@ describe('a direct path', () => {
       .toMatchObject([{ via: 'relay', notDirect: 'relay-better' }])
     await bob.page.evaluate('line.delayMs = 0')
     await alice.reaches(bob, 'direct')
-    await expectCounted(bob, await stop())
+    await expectCounted(bob, stop)
   })
 
   it('is opened again after it has closed', { tags: ['slow'] }, async () => {
@@ -113,14 +114,14 @@ describe('a direct path', () => {
       const real = RTCDataChannel.prototype.send
       RTCDataChannel.prototype.send = function (this: RTCDataChannel) {
         this.close()
+        this.addEventListener('close', () => {
+          RTCDataChannel.prototype.send = real
+        })
       }
-      setTimeout(() => {
-        RTCDataChannel.prototype.send = real
-      }, 300)
     })
     await alice.reaches(bob, 'relay', 10_000)
     await alice.reaches(bob, 'direct', 20_000)
-    await expectCounted(bob, await stop())
+    await expectCounted(bob, stop)
   })
 
   it('keeps working while the edge is unreachable, and the client rejoins the room afterwards', {

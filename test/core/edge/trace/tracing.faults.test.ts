@@ -275,7 +275,7 @@ describe('a client that disconnects before the response', () => {
         }
       }
       expect(await metrics()).toEqual({ inFlight: 1, counted: 0 })
-      await expect.poll(metrics, { timeout: 10_000 }).toEqual({ inFlight: 0, counted: 1 })
+      await expect.poll(metrics).toEqual({ inFlight: 0, counted: 1 })
     } finally {
       silent.closeAllConnections()
       silent.close()
