@@ -10,6 +10,7 @@ import {
   type RoomMember,
 } from '../../protocol/connections/relay-table.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
+import { seeded } from '../support/seeded-random.ts'
 
 const CUT_OFF: RoomMember = { rooms: ['lobby'], isCutOff: true, directMs: undefined }
 const DIRECT: RoomMember = { ...CUT_OFF, directMs: 20 }
@@ -17,7 +18,7 @@ const DIRECT: RoomMember = { ...CUT_OFF, directMs: 20 }
 type Claims = Partial<Omit<RelayOffer, 'routes'> & Omit<RelayOffer['routes'][number], 'peer'>>
 
 /** We are `m`. We choose the relay to `y` and `z`, whereas `a` chooses its relay to us. The relays are `one` and `two`. */
-function scene(changes: Partial<ConnectionSettings> = {}, random = Math.random) {
+function scene(changes: Partial<ConnectionSettings> = {}, random = seeded(1)) {
   const settings = { ...DEFAULTS, roomRelays: 'on' as const, ...changes }
   const members = new Map(Object.entries({ a: CUT_OFF, z: CUT_OFF, one: DIRECT, two: DIRECT }))
   const claims: Record<string, Claims> = { one: {}, two: {} }

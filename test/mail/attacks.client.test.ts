@@ -164,8 +164,9 @@ describe('a client with a malicious mailbox', () => {
     bob.box.ownerSocket?.envelopes([item])
     await expect.poll(bob.messages).toEqual(['said 1'])
     bob.box.oneTime = [] // Repeats the claim on a new socket.
+    const socketsBefore = edge.homes
     bob.box.ownerSocket?.drop()
-    await expect.poll(() => bob.status()?.state, { interval: 1 }).toBe('connecting')
+    await expect.poll(() => edge.homes).toBeGreaterThan(socketsBefore)
     await expect.poll(() => bob.status()?.state).toBe('open')
     expect(bob.box.publications).toBe(1)
   })
@@ -260,10 +261,10 @@ describe('a client that gets mail from a malicious peer', () => {
     edge.lies.put = (mailbox) => (mailbox === alice.id ? { status: 500 } : undefined)
     for (let i = 0; i < 3; i++) {
       await alice.mail.send(i, { to: bob.id })
+      await expect.poll(() => bob.received).toHaveLength(i + 1)
       await new Promise((resolve) => setTimeout(resolve, MAIL_RECEIPT_DELAY_MS + 200))
     }
-    expect(bob.received).toHaveLength(3)
-    expect(bob.status()?.outbox).toBe(1)
+    await expect.poll(() => bob.status()?.outbox).toBe(1)
   })
 })
 

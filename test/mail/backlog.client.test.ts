@@ -71,6 +71,6 @@ it.for([
     // A message that resolved with `via: 'mailbox'` is reported as read once, even if its link copy arrived first.
     const readsOf = (id: string) =>
       alice.receipts.filter((one) => one.id === id && one.state === 'read').length
-    await expect.poll(() => mailed.map(readsOf), { timeout: 10_000 }).toEqual(mailed.map(() => 1))
+    await expect.poll(() => mailed.map(readsOf)).toEqual(mailed.map(() => 1))
   },
 )

@@ -183,9 +183,13 @@ describe('mail', () => {
   it('that was still unsent when its sender closed is sent once when the sender reconnects', async () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
+
+    // The message stays in the outbox, because the request for the recipient's prekey hangs.
+    const getPrekeys = vi.spyOn(MailboxApi.prototype, 'getPrekeys').mockReturnValueOnce(new Promise(() => {}))
     const sending = codeOf(alice.mail.send('soon', { to }))
-    // The message is now in the outbox, waiting for the recipient's prekey.
-    await expect.poll(() => alice.status()?.outbox, { interval: 1 }).toBe(1)
+    await expect.poll(() => getPrekeys).toHaveBeenCalled()
+    expect(alice.status()?.outbox).toBe(1)
+
     await alice.waypost.close()
     expect(await sending).toBe('closed')
 

@@ -104,6 +104,7 @@ it('an offline reply is queued for a user whose message came through a room', as
   const sending = offline.channel('dm').send('Hello', { to: ada.user, timeoutMs: 500 })
   const { id } = sending
   await expect(sending).rejects.toMatchObject({ code: 'timeout', messageId: id })
+  await expect.poll(() => hostOf(offline, 'mail').storage.list('out/')).not.toEqual([])
   await offline.close()
   const again = await open(bob.user.userId)
   await expect.poll(() => ada.received).toMatchObject([{ text: 'Hello', id }])

@@ -2,13 +2,15 @@
 
 import { CID } from 'multiformats/cid'
 import { sha256 } from 'multiformats/hashes/sha2'
-import { afterAll, beforeAll, expect, it } from 'vitest'
+import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
 import type { TestEdge } from '../../cli/test-edge.ts'
+import { untilTomorrowMs } from '../../protocol/core/edge/budget/machine.ts'
 import { signProvided } from '../../protocol/dht/crypto/provider-list.ts'
 import { SYNC_ITEM_BYTES } from '../../protocol/documents/frames.ts'
 import { encodePutBatch, type PutRequest } from '../../protocol/mail/frames.ts'
 import { contactPut, newOwner, publicationOf } from '../mail/participants.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../support/cloud-edge.ts'
+import { waitOutMidnight } from '../support/midnight.ts'
 import { openMailbox, putEnvelope, request } from './budget-attacks.ts'
 
 const headers = { Authorization: `Bearer ${ADMIN_TOKEN}`, 'Content-Type': 'application/json' }
@@ -19,6 +21,7 @@ beforeAll(async () => {
   edge = await startCloudEdge({ cloud: { latencyMs: 0, isolates: 1, requestsPerIsolate: 1_000 } })
 })
 afterAll(() => edge.close())
+beforeEach(waitOutMidnight)
 
 async function ledger({ url } = edge): Promise<{ rowsToday: number; storedBytes: number }> {
   return (await (await fetch(`${url}/health`, { headers })).json()).budget
@@ -110,6 +113,13 @@ it('charges for a replayed list of provider records, because it wakes many shard
 
 it('does not write a row per refused message once the metrics allowance of an IP address is used up', async () => {
   await using scarce = await startCloudEdge({ vars: { BUDGET_SCALE: '0.01' }, cloud: { latencyMs: 0 } })
+
+  // The test advances the clock by three minutes, and midnight would renew the allowance.
+  const untilMidnightMs = untilTomorrowMs(Date.now())
+  if (untilMidnightMs < 360_000) {
+    await scarce.advance(untilMidnightMs)
+  }
+
   const [url, owner] = [scarce.url, await newOwner()]
   await openMailbox(url, owner)
   const stranger = { ...owner, accessKey: random(32) }

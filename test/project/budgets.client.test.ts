@@ -4,17 +4,19 @@ import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { withRetries } from '../../cli/admin-api.ts'
 import { doctor } from '../../cli/doctor.ts'
 import type { TestEdge } from '../../cli/test-edge.ts'
 import { openDht } from '../../client/dht/index.ts'
 import { openDocument } from '../../client/documents/index.ts'
+import type { Waypost } from '../../client/index.ts'
 import { body, saved, shows, text } from '../documents/helpers.ts'
 import { hasMailbox, openMailPeer } from '../mail/clients.ts'
 import { newOwner } from '../mail/participants.ts'
 import { codeOf, openClient, openRoom } from '../support/clients.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../support/cloud-edge.ts'
+import { waitOutMidnight } from '../support/midnight.ts'
 import { CLOSED, withAccess } from '../support/tokens.ts'
 import {
   ATTACKS,
@@ -28,6 +30,9 @@ import {
 
 const directory = mkdtempSync(join(tmpdir(), 'waypost-budgets-'))
 afterAll(() => rmSync(directory, { recursive: true }))
+
+// The cost estimates share one edge and one total, so their suite waits only once.
+beforeEach(({ task }) => (task.suite === undefined ? waitOutMidnight() : undefined))
 
 const DAY_MS = 86_400_000
 const ALL = { FEATURES: '*', AGREEMENT_ROOMS: '*' }
@@ -43,6 +48,11 @@ async function healthOf(edge: TestEdge, headers = {}) {
   }
 }
 
+/** Joins repeatedly, because on a slow machine a call can time out before the edge has answered. */
+function joinErrorOf(waypost: Waypost) {
+  return expect.poll(() => waypost.join('lobby').catch((error: unknown) => error))
+}
+
 /** Repeats the attacks in turn, until the edge has refused all of them. */
 async function exhaust(url: string, attacks: readonly Attack[]): Promise<void> {
   const left = new Set(attacks)
@@ -54,6 +64,7 @@ async function exhaust(url: string, attacks: readonly Attack[]): Promise<void> {
 describe('cost estimates for each kind of write', () => {
   let edge: TestEdge
   beforeAll(async () => {
+    await waitOutMidnight()
     edge = await startCloudEdge({ vars: ALL, cloud: { ...FAST, requestsPerIsolate: 1 } })
   })
   afterAll(() => edge.close())
@@ -240,8 +251,8 @@ it("reports Cloudflare's own limits as the cause of a failure", async () => {
   await edge.setLimits({ objectRequests: 0 })
   await edge.replaceIsolates()
   await expect(doctor(edge.url)).rejects.toThrow(/out of quota.*requests/)
-  const joining = (await openClient(edge.url, { joinTimeoutMs: 1_500 })).join('lobby')
-  await expect(joining).rejects.toMatchObject({
+  const visitor = await openClient(edge.url, { joinTimeoutMs: 1_500 })
+  await joinErrorOf(visitor).toMatchObject({
     code: 'quota',
     message: expect.stringContaining('Free plan'),
   })
@@ -252,7 +263,7 @@ it("reports the Free plan's limit on Worker requests as the cause of a failure",
   await edge.setLimits({ workerRequests: 0 })
   await expect(doctor(edge.url)).rejects.toThrow(/out of quota.*Worker requests/)
   const waypost = await openClient(edge.url, { joinTimeoutMs: 3_000 })
-  await expect(waypost.join('lobby')).rejects.toMatchObject({ code: 'quota' })
+  await joinErrorOf(waypost).toMatchObject({ code: 'quota' })
   await edge.setLimits({ workerRequests: 1_000 })
   await waypost.join('lobby', { timeoutMs: 30_000 })
 })

@@ -5,6 +5,7 @@ import { type EdgeOptions, startEdge, type TestEdge } from '../../cli/test-edge.
 import { openClient } from '../support/clients.ts'
 import { startCloudEdge } from '../support/cloud-edge.ts'
 import { buildFromSource, sourceConfig } from '../support/local-edge.ts'
+import { waitOutMidnight } from '../support/midnight.ts'
 
 const FIXTURE = 'test/project/cloud-fixture.edge.ts'
 const DAY_MS = 86_400_000
@@ -107,6 +108,7 @@ it('evicts objects at random', async () => {
 })
 
 it("fails with Cloudflare's errors from the moment that a daily limit is reached until the next day", async () => {
+  await waitOutMidnight()
   await using edge = await startFixture()
   await edge.setLimits({ rowsWritten: 1, objectRequests: 3, workerRequests: 4 })
   expect(await get(edge, 'write')).toBe('3')

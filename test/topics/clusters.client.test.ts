@@ -1,6 +1,6 @@
 // Latency clusters among real subscribers, which measure their links and exchange placements through a real edge.
 
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { configure } from '../../client/connections/index.ts'
 import type { FeatureStatus } from '../../client/core/base/types.ts'
 import { connect } from '../../client/node.ts'
@@ -27,7 +27,11 @@ it('five subscribers agree on one cluster and its two hubs', {
   await expect
     .poll(() => overlays().map((each) => each?.cluster?.members.length), { timeout: 150_000 })
     .toEqual([5, 5, 5, 5, 5])
-  const hubs = clients.filter((_, i) => overlays()[i]?.role === 'hub').map(({ id }) => id)
-  expect(hubs).toHaveLength(2)
-  for (const overlay of overlays()) expect(overlay?.cluster?.hubs.toSorted()).toEqual(hubs.toSorted())
+
+  // The subscribers learn of the hubs one after another.
+  await vi.waitFor(() => {
+    const hubs = clients.filter((_, i) => overlays()[i]?.role === 'hub').map(({ id }) => id)
+    expect(hubs).toHaveLength(2)
+    for (const overlay of overlays()) expect(overlay?.cluster?.hubs.toSorted()).toEqual(hubs.toSorted())
+  }, 20_000)
 })

@@ -71,7 +71,7 @@ it('grows into a tree of relay objects that delivers to everyone', async () => {
   await first.topic.send('down')
   for (const each of all.slice(1, -1)) await each.has('up', 'down')
   await last.has('down')
-  expect(all.map(({ topic }) => topic.size)).toEqual(Array(8).fill(8))
+  await expect.poll(() => all.map(({ topic }) => topic.size)).toEqual(Array(8).fill(8))
 })
 
 // Relay objects report their metrics only after a delay.

@@ -2,6 +2,7 @@
 
 import { readdirSync } from 'node:fs'
 import { afterAll, beforeAll, expect, it } from 'vitest'
+import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { identitiesIn } from '../../client/core/identity/identity-manager.ts'
 import { listDevices, removeDevice } from '../../client/users/api.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
@@ -40,6 +41,7 @@ it('refuses to delete unsent mail of any tab, unless it is told to', async () =>
   await (await openUser(edge.url, ada)).close()
   const sender = await openUser(edge.url, ada, 1, withOutage)
   expect(await codeOf(sender.channel('dm').send('Hi', { to: bob.id, timeoutMs: 300 }))).toBe('timeout')
+  await expect.poll(() => hostOf(sender, 'mail').storage.list('out/')).not.toEqual([])
   const tab = await openUser(edge.url, ada, 1, withOutage)
   await expect(tab.signOut({ timeoutMs: 200 })).rejects.toMatchObject({
     code: 'unsent-work',

@@ -1,6 +1,6 @@
 // An established peer vouches for newcomers at a real edge, which otherwise demands a proof of work for every pass.
 
-import { afterAll, beforeAll, expect, it } from 'vitest'
+import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
 import { hostOf } from '../../client/core/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { listDevices, redeemVoucher, vouchFor } from '../../client/users/api.ts'
@@ -9,6 +9,7 @@ import { CHALLENGE_TRIES_MAX, PASS_REQUEST_BYTES } from '../../protocol/core/adm
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
+import { waitOutMidnight } from '../support/midnight.ts'
 import { CLOSED, withAccess } from '../support/tokens.ts'
 import { deviceDirectory, newUser, openUser } from '../support/users.ts'
 
@@ -21,6 +22,7 @@ beforeAll(async () => {
   edge = await LocalEdge.start()
 })
 afterAll(() => edge?.stop())
+beforeEach(waitOutMidnight)
 
 async function openSponsor(): Promise<Waypost> {
   const sponsor = await openClient(edge.url, { identity: newUser(), directory: deviceDirectory(1) })

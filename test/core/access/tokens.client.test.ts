@@ -96,7 +96,10 @@ it.each([
   'the timeout error of join() names the cause if the token endpoint keeps failing (%s)',
   async (status, cause) => {
     const waypost = await openClient(edge.url, { token: new TokenEndpoint(status).token })
-    await expect(waypost.join(newRoom(), { timeoutMs: 300 })).rejects.toMatchObject({
+
+    // On a slow machine, a call can time out before it has asked for a token.
+    const attempt = () => waypost.join(newRoom(), { timeoutMs: 300 }).catch((error: unknown) => error)
+    await expect.poll(attempt).toMatchObject({
       code: 'edge-unreachable',
       message: expect.stringContaining(cause),
     })

@@ -26,9 +26,13 @@ afterAll(async () => {
   await edge.stop()
 })
 
+/** Shorter than the client's timeouts, so that a timer that outlives its client is noticed. */
+const EXIT_WITHIN_MS = 9_000
+
 interface Run {
   readonly lines: string[]
   readonly ended: Promise<number | null>
+  endInput(): void
 }
 
 /** Runs a module in a separate Node process, as users would. Its output is collected in `lines`. */
@@ -37,10 +41,16 @@ function program(source: string, url: string): Run {
     const [url, room] = process.argv.slice(1)
     const say = (text) => void console.log(text)
   `
+  // Only the time after the program's last statement counts, since its startup can be slow.
+  const tail = `
+    setTimeout(() => {
+      say('something keeps the process alive')
+      process.exit(1)
+    }, ${EXIT_WITHIN_MS}).unref()`
   const flags = ['--disable-warning=ExperimentalWarning', '--input-type=module', '-e']
-  const child = spawn(process.execPath, [...flags, head + source, url, newRoom()], {
+  const child = spawn(process.execPath, [...flags, head + source + tail, url, newRoom()], {
     cwd: root,
-    stdio: ['ignore', 'pipe', 'pipe'],
+    stdio: 'pipe',
   })
   const lines: string[] = []
   child.stdout.on('data', (chunk: Buffer) => lines.push(...chunk.toString().trim().split('\n')))
@@ -48,7 +58,11 @@ function program(source: string, url: string): Run {
   child.stderr.on('data', (chunk: Buffer) => {
     if (!/Warning|trace-warnings/.test(chunk.toString())) lines.push(chunk.toString().trim())
   })
-  return { lines, ended: new Promise((resolve) => child.once('close', resolve)) }
+  return {
+    lines,
+    endInput: () => child.stdin.end(),
+    ended: new Promise((resolve) => child.once('close', resolve)),
+  }
 }
 
 describe('a process that uses the client', () => {
@@ -64,7 +78,7 @@ describe('a process that uses the client', () => {
       edge.url,
     )
     expect([await ended, lines]).toEqual([0, ['hello', 'closed']])
-  }, 20_000)
+  })
 
   it('exits even if a listener is still busy and a message is waiting for a peer that has left', async () => {
     const { lines, ended } = program(
@@ -81,25 +95,25 @@ describe('a process that uses the client', () => {
     )
     expect(await ended).toBe(0)
     expect(['peer-unreachable', 'closed']).toContain(lines[0])
-  }, 20_000)
+  })
 
   it('can close its client immediately and exit, even if the edge does not respond', {
     tags: ['slow'],
   }, async () => {
     const proxy = await FlakyProxy.before(edge.port)
     proxies.push(proxy)
-    const { lines, ended } = program(
+    const { lines, ended, endInput } = program(
       `const waypost = await connect(url)
       await waypost.join(room)
       say('joined')
-      await new Promise((resolve) => setTimeout(resolve, 500))
-      const beganMs = performance.now()
-      await waypost.close()
-      say(performance.now() - beganMs < 100 ? 'closed at once' : 'closed late')`,
+      await new Promise((resolve) => process.stdin.resume().on('end', resolve))
+      const late = new Promise((resolve) => setTimeout(resolve, 100, 'closed late'))
+      say(await Promise.race([waypost.close().then(() => 'closed at once'), late]))`,
       proxy.url,
     )
-    await expect.poll(() => lines.includes('joined'), { timeout: 10_000 }).toBe(true)
+    await expect.poll(() => lines.includes('joined')).toBe(true)
     proxy.goSilent()
+    endInput()
     expect([await ended, lines]).toEqual([0, ['joined', 'closed at once']])
   })
 
@@ -129,7 +143,7 @@ describe('a process that uses the client', () => {
     ])
     expect(lines).toContain('heard all the same')
     expect(lines).toContain('and again')
-  }, 20_000)
+  })
 })
 
 describe('an unmodified partysocket', () => {
@@ -175,7 +189,7 @@ describe('an unmodified partysocket', () => {
       await expect.poll(() => reportOf(waypost).drops.malformed).toBe(1)
       expect(heard).toEqual([])
       socket.reconnect()
-      await expect.poll(() => kinds.filter((kind) => kind === 'welcome').length, { timeout: 5_000 }).toBe(2)
+      await expect.poll(() => kinds.filter((kind) => kind === 'welcome').length).toBe(2)
       await expect.poll(() => room.peers.length).toBe(1)
     } finally {
       socket.close()

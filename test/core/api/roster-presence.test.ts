@@ -1,5 +1,6 @@
 // Tests presence in the roster of a large room, where the edge may tamper with the roster and members may hand out invalid keys.
 
+import { setImmediate } from 'node:timers/promises'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import type { Identity } from '../../../client/core/identity/identity.ts'
 import {
@@ -208,9 +209,13 @@ describe('requests for the presence key', () => {
       const id = await suite.hash.sha256(key)
       eve.answer = () => key
       zoe.presence.receive(eve.tab, entryWith(id))
-      if (zoe.asked.length > count)
-        await vi.waitFor(() => expect(zoe.drops).toHaveLength(count + 1), { timeout: 4_000, interval: 2 })
+
+      // Polling with vitest would advance the fake clock while the cryptography runs.
+      while (zoe.drops.length < zoe.asked.length) {
+        await setImmediate()
+      }
     }
+    expect(zoe.drops).toHaveLength(1)
     expect(zoe.asked).toEqual(['eve'])
     await vi.advanceTimersByTimeAsync(RETRY_MS)
     expect(zoe.asked).toEqual(['eve', 'eve'])

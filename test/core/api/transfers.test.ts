@@ -225,7 +225,7 @@ describe('a file', () => {
     const pair = new Pair()
     const file = new Blob(['gone'])
     const sending = pair.sendBlob(file)
-    await vi.waitFor(() => expect(pair.incoming).toHaveLength(1))
+    await expect.poll(() => pair.incoming).toHaveLength(1)
     Object.assign(file, { slice: () => ({ arrayBuffer: () => Promise.reject(new Error('deleted')) }) })
     const receiving = outcomeOf((await pair.offer()).accept())
     await pass(100)

@@ -9,6 +9,7 @@ import {
   LINK_WINDOW_BYTES,
   RESEND_MIN_MS,
 } from '../../../protocol/core/link/limits.ts'
+import { lowestCost } from '../../support/cpu-time.ts'
 import { FAIR, World } from './simulation.ts'
 
 const dataFrames = (world: World) => world.a.sent.filter(({ kind }) => kind === 'linkData').length
@@ -303,9 +304,8 @@ describe('with many queued messages', () => {
   }
 
   it('the cost per message does not grow with the length of the queue', () => {
-    const little = Math.min(...Array.from({ length: 8 }, () => costOfEach(1_000)))
-    // Garbage collection and a busy machine only add time, so the smallest sample is the most accurate.
-    expect(Math.min(costOfEach(20_000), costOfEach(20_000))).toBeLessThan(5 * little)
+    const limit = 5 * lowestCost(() => costOfEach(1_000))
+    expect(lowestCost(() => costOfEach(20_000), limit)).toBeLessThan(limit)
   })
 })
 

@@ -10,6 +10,7 @@ import { BATCH_FRAMES_MAX, framesOf } from '../../../../protocol/core/wire/batch
 import { FRAME, WIRE_VERSION } from '../../../../protocol/core/wire/frame-registry.ts'
 import { encode, type JoinFrame } from '../../../../protocol/core/wire/frames.ts'
 import { RoomHost } from '../../../sim/room-host.ts'
+import { lowestCost } from '../../../support/cpu-time.ts'
 import { START_MS } from '../../reconnecting-socket/fake-edge.ts'
 
 const { tokens, bytes } = roomConfig({})
@@ -211,8 +212,7 @@ describe('waiting frames', () => {
   }
 
   it('cost no more per frame when the queue is long', () => {
-    const little = Math.min(...Array.from({ length: 8 }, () => costOfEach(1_500)))
-    // Garbage collection and a busy machine only add time, so the smallest sample is the most accurate.
-    expect(Math.min(costOfEach(30_000), costOfEach(30_000))).toBeLessThan(8 * little)
+    const limit = 8 * lowestCost(() => costOfEach(1_500))
+    expect(lowestCost(() => costOfEach(30_000), limit)).toBeLessThan(limit)
   })
 })
