@@ -1,13 +1,14 @@
 // Runs Workers in workerd, each in a process of its own, so that its CPU time can be measured. They run without wrangler's development proxy,
 // which would use three times as much CPU as they do.
 
-import { type ChildProcess, spawn } from 'node:child_process'
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { createRequire } from 'node:module'
+import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type BuildOptions, build } from 'esbuild'
+import { launchWorker } from '../cli/workerd.ts'
 import { root } from '../scripts/paths.ts'
+import { sourceConfig, workerBundle } from '../scripts/source-edge.ts'
+import { logText } from '../test/support/child-output.ts'
 import { TEST_SECRET } from '../test/support/passes.ts'
 import type { Side } from './benchmark.ts'
 
@@ -30,7 +31,7 @@ export interface Server extends Workerd {
   readonly side: Side
 }
 
-const toml = readFileSync(join(root, 'wrangler.toml'), 'utf8')
+const config = sourceConfig()
 
 /**
  * The edge for load generators, with every feature enabled. One generated socket sends far more than a real member may, so the limits are
@@ -39,7 +40,7 @@ const toml = readFileSync(join(root, 'wrangler.toml'), 'utf8')
 const unlimitedEdge = async (): Promise<Worker> => ({
   script: await bundle({ entryPoints: ['workers/index.ts'] }),
   classes: Object.fromEntries(
-    [...toml.matchAll(/name = "(\w+)", class_name = "(\w+)"/g)].map((match) => match.slice(1)),
+    config.durable_objects.bindings.map(({ name, class_name }) => [name, class_name]),
   ),
   settings: {
     FEATURES: '*',
@@ -65,30 +66,26 @@ export async function serve(side: Side): Promise<Server> {
 }
 
 export async function startWorkerd(worker: Worker, spareIsolates = 0): Promise<Workerd> {
-  const folder = mkdtempSync(join(tmpdir(), 'waypost-bench-'))
-  mkdirSync(join(folder, 'objects'))
-  writeFileSync(join(folder, 'worker.js'), worker.script)
-  const config = join(folder, 'config.capnp')
-  const spares = Array.from({ length: spareIsolates }, (_, index) => `spare${index}`)
-  writeFileSync(config, configOf(worker, join(folder, 'objects'), spares))
-  const { default: binary } = createRequire(import.meta.url)('workerd') as { default: string }
-  // workerd writes its ports to the fourth file descriptor, as JSON.
-  const child = spawn(binary, ['serve', '--experimental', '--control-fd=3', config], {
-    stdio: ['ignore', 'inherit', 'inherit', 'pipe'],
+  const stateFolder = mkdtempSync(join(tmpdir(), 'waypost-bench-'))
+  const bindings = Object.entries(worker.classes).map(([name, class_name]) => ({ name, class_name }))
+  const workerd = launchWorker({
+    project: root,
+    config: { ...config, durable_objects: { bindings }, vars: worker.settings },
+    modules: { 'worker.js': worker.script },
+    port: 0,
+    stateFolder,
+    spareIsolates,
+    onLog: logText,
   })
-  const orphaned = () => child.kill('SIGKILL')
-  process.once('exit', orphaned)
-  const gone = new Promise<void>((resolve) => child.once('exit', () => resolve()))
-  // Kills workerd, because it would otherwise wait for its sockets to close. Its data is temporary.
+
   const stop = async () => {
-    child.kill('SIGKILL')
-    await gone
-    process.off('exit', orphaned)
-    rmSync(folder, { recursive: true, force: true })
+    await workerd.stop()
+    rmSync(stateFolder, { recursive: true, force: true })
   }
+
   try {
-    const [port, ...sparePorts] = await Promise.all(['http', ...spares].map((name) => portOf(child, name)))
-    return { port: port!, sparePorts, pid: child.pid!, stop, [Symbol.asyncDispose]: stop }
+    const ports = await workerd.listening
+    return { ...ports, pid: workerd.child.pid!, stop, [Symbol.asyncDispose]: stop }
   } catch (error) {
     await stop()
     throw error
@@ -108,67 +105,7 @@ export async function withServers<Result>(
   }
 }
 
-/** The options that wrangler (4.155.0) uses with our wrangler.toml: the same conditions and target, and no minification. */
-export const workerBundle = {
-  absWorkingDir: root,
-  bundle: true,
-  format: 'esm',
-  target: 'es2024',
-  platform: 'browser',
-  conditions: ['workerd', 'worker', 'browser'],
-  external: ['cloudflare:*', 'node:*'],
-  loader: { '.sql': 'text' },
-  define: { 'process.env.NODE_ENV': '"production"' },
-  logLevel: 'warning',
-} as const satisfies BuildOptions
-
 export async function bundle(options: BuildOptions): Promise<string> {
   const { outputFiles } = await build({ ...workerBundle, ...options, write: false })
   return outputFiles[0]!.text
-}
-
-function configOf({ classes, settings }: Worker, objects: string, spares: readonly string[]): string {
-  const date = /^compatibility_date = (".*")/m.exec(toml)?.[1]
-  const flags = /^compatibility_flags = (\[.*\])/m.exec(toml)?.[1]
-  if (date === undefined || flags === undefined) throw new Error('wrangler.toml has no date or flags')
-  const namespaces = Object.values(classes).map(
-    (name) => `(className = "${name}", uniqueKey = "${name}", enableSql = true)`,
-  )
-  const bindings = [
-    ...Object.entries(classes).map(
-      ([binding, name]) =>
-        `(name = "${binding}", durableObjectNamespace = (className = "${name}", serviceName = "http"))`,
-    ),
-    ...Object.entries(settings).map(([name, value]) => `(name = "${name}", text = ${JSON.stringify(value)})`),
-  ]
-  const worker = `modules = [(name = "worker.js", esModule = embed "worker.js")],
-    compatibilityDate = ${date}, compatibilityFlags = ${flags}, bindings = [${bindings}]`
-  const storage = `durableObjectNamespaces = [${namespaces}], durableObjectStorage = (localDisk = "objects")`
-  const services = [
-    `(name = "objects", disk = (path = ${JSON.stringify(objects)}, writable = true))`,
-    `(name = "http", worker = (${worker}, ${storage}))`,
-    ...spares.map((name) => `(name = "${name}", worker = (${worker}))`),
-  ]
-  const sockets = ['http', ...spares].map(
-    (name) => `(name = "${name}", address = "127.0.0.1:0", http = (), service = "${name}")`,
-  )
-  return `using Workerd = import "/workerd/workerd.capnp";
-const config :Workerd.Config = (services = [${services}], sockets = [${sockets}]);
-`
-}
-
-export async function portOf(child: ChildProcess, socket = 'http'): Promise<number> {
-  const control = child.stdio[3]
-  if (!control || !('on' in control)) throw new Error('workerd has no control pipe')
-  const portPattern = new RegExp(`"socket":"${socket}","port":(\\d+)`)
-  return new Promise((resolve, reject) => {
-    let output = ''
-    control.on('data', (chunk: Buffer) => {
-      output += chunk.toString()
-      const port = portPattern.exec(output)?.[1]
-      if (port !== undefined) resolve(Number(port))
-    })
-    child.once('error', reject)
-    child.once('exit', (code) => reject(new Error(`workerd ended with ${code} before it listened`)))
-  })
 }

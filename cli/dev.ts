@@ -187,7 +187,6 @@ function startBuiltEdge(project: Project, port: number): Promise<LocalEdge> {
   const wrangler = dirname(project.resolve('wrangler/package.json'))
   // This is where `wrangler dev --persist-to` keeps objects, so the data survives when the application gains functions.
   const stateFolder = join(project.workFolder('state'), 'v3', 'do')
-  mkdirSync(stateFolder, { recursive: true })
   const vars = readDevVars(project.folder)
   return startLocalEdge({ project: wrangler, port, stateFolder, name: project.name, vars })
 }

@@ -33,10 +33,11 @@ import { parseEnv } from 'node:util'
 import { CommandError } from './command-error.ts'
 import { newSecret } from './dev-vars.ts'
 import { removeEmptyDatabases } from './empty-databases.ts'
-import { BUILT_EDGE, startWorkerd } from './local-edge.ts'
+import { BUILT_EDGE } from './local-edge.ts'
 import { type Project, readPackageJson } from './project.ts'
 import { onParentExit, testedVersion, toolFolder } from './tools.ts'
 import { builtSettings, importFrom, readConfig, readSettings, writeWorker } from './worker-config.ts'
+import { spawnWorkerd } from './workerd.ts'
 
 export interface ServeOptions {
   readonly listen?: string
@@ -98,12 +99,15 @@ export async function serve(project: Project, folder: string | undefined, option
   writeFileSync(configFile, JSON.stringify(config), { mode: 0o600 })
   const stopped = stopSignal()
   const args = [configFile, '--socket-addr', `http=${listen}`, '--data-dir', state]
-  const workerd = await startWorkerd(wrangler, node ? [...args, '--cluster-addr', node] : args, {
+  const env = {
     WORKERD_ESBUILD: createRequire(join(wrangler, 'package.json')).resolve('esbuild/bin/esbuild'),
     WORKERD_CLUSTER_BUCKET: cluster,
-  }).finally(() => rmSync(configFile)) // It contains the secrets, and workerd reads it only once.
+  }
+  const workerd = spawnWorkerd(node ? [...args, '--cluster-addr', node] : args, { project: wrangler, env })
+  // The file contains the secrets, and workerd reads it only once.
+  const { port } = await workerd.listening.finally(() => rmSync(configFile))
 
-  const origin = `http://${listen.replace(/^\*/, 'localhost').replace(/:\d+$/, '')}:${workerd.port}`
+  const origin = `http://${listen.replace(/^\*/, 'localhost').replace(/:\d+$/, '')}:${port}`
   const app = project.hasWorker || (site ?? project.functions) ? `  your app  ${origin}/\n` : ''
   say(
     `Waypost is running.\n${app}  edge      ${origin}/edge/\n  data      ${cluster ?? state}\n  settings  ${settingsFile}`,

@@ -33,7 +33,7 @@ interface Row {
 export function readMailboxFiles(objects: string): MailboxFiles {
   const found = new Map<string, EnvelopeOnDisk>()
   const faults: string[] = []
-  const from = join(objects, 'RelayMailbox')
+  const from = join(objects, 'waypost-RelayMailbox')
   if (!existsSync(from)) return { envelopes: found, faults }
   const copy = mkdtempSync(join(tmpdir(), 'waypost-files-'))
   try {

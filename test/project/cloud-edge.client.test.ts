@@ -2,9 +2,10 @@
 
 import { expect, it } from 'vitest'
 import { type EdgeOptions, startEdge, type TestEdge } from '../../cli/test-edge.ts'
+import { sourceConfig } from '../../scripts/source-edge.ts'
 import { openClient } from '../support/clients.ts'
 import { startCloudEdge } from '../support/cloud-edge.ts'
-import { buildFromSource, sourceConfig } from '../support/local-edge.ts'
+import { buildFromSource } from '../support/local-edge.ts'
 
 const FIXTURE = 'test/project/cloud-fixture.edge.ts'
 const DAY_MS = 86_400_000
