@@ -1,25 +1,36 @@
-// `npm start` runs the whole edge locally. It starts wrangler's local mode with state that persists between runs, prints the address once
-// /health responds, and stops all child processes when it exits.
+// `npm start` runs the whole edge from its sources, with the launcher of `waypost dev` and with
+// state that persists between runs. It prints the address once /health responds, and restarts the
+// edge when a source file or a setting changes.
 
-import { type ChildProcess, spawn } from 'node:child_process'
+import { watch } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { ensureDevVars } from '../cli/dev-vars.ts'
+import { build } from 'esbuild'
+import { DEV_VARS, ensureDevVars, readDevVars } from '../cli/dev-vars.ts'
+import { onParentExit } from '../cli/tools.ts'
+import { launchWorker, type Modules, type Workerd } from '../cli/workerd.ts'
 import { root } from './paths.ts'
 import { isFree } from './ports.ts'
+import { sourceConfig, workerBundle } from './source-edge.ts'
 
 const PORT_DEFAULT = 8787
 const PORTS_TRIED_MAX = 20
 
-// A cold start, including the dashboard build, takes about 5 s on two busy cores.
-const START_MS_MAX = 90_000
+/** An edge that is listening answers within a second, unless it is stuck. */
+const HEALTH_TIMEOUT_MS = 30_000
 
-// workerd closes its sockets and databases in well under a second, so any process still running after this time is stuck.
-const STOP_MS_MAX = 5_000
-
-const PARENT_CHECK_MS = 250
+/** Editors and git write several files in a row, which should cause only one restart. */
+const CHANGE_DELAY_MS = 100
 
 const STATE_FOLDER = '.wrangler/state'
+const SOURCE_FOLDERS = ['client', 'dashboard', 'durable-objects', 'protocol', 'workers']
+const SETTINGS_FILES = ['wrangler.toml', DEV_VARS]
+
+/** The edge with every feature, mounted at the root together with its dashboard. */
+const ENTRY = `export * from './workers/index.ts'
+import * as features from './workers/features.ts'
+import { edgeWith } from './workers/mounted-edge.ts'
+export default edgeWith(() => import('./dashboard.js'), features)({ path: '/' })`
 
 function fail(problem: string): never {
   process.stderr.write(`${problem}\n`)
@@ -60,151 +71,144 @@ async function choosePort(): Promise<number> {
   return fail(`no free port from ${PORT_DEFAULT} to ${PORT_DEFAULT + PORTS_TRIED_MAX - 1}`)
 }
 
-// Disable everything that would contact the Internet: telemetry, update checks and the geolocation lookup.
-const QUIET = {
-  WRANGLER_SEND_METRICS: 'false',
-  WRANGLER_HIDE_BANNER: 'true',
-  CLOUDFLARE_CF_FETCH_ENABLED: 'false',
-  WRANGLER_LOG_PATH: '.wrangler/logs',
-  NO_COLOR: '1',
-}
+async function buildModules(): Promise<Modules> {
+  const [worker, dashboard] = await Promise.all([
+    build({
+      ...workerBundle,
+      stdin: { contents: ENTRY, resolveDir: root },
+      external: [...workerBundle.external, './dashboard.js'],
+      write: false,
+    }),
+    // esbuild is already working while we load the dashboard's bundler.
+    import('./build-dashboard.ts').then(({ packedDashboard }) => packedDashboard()),
+  ])
 
-function startWrangler(port: number): ChildProcess {
-  const wrangler = join(root, 'node_modules', 'wrangler', 'bin', 'wrangler.js')
-  const flags = ['--local', '--ip', 'localhost', '--port', String(port), '--inspector-port', '0']
-  // wrangler.toml holds the safe production defaults, so the more permissive local values are set here.
-  flags.push('--var', 'FEATURES:*', '--var', 'NETWORKS:*')
-  return spawn(
-    process.execPath,
-    [wrangler, 'dev', ...flags, '--persist-to', STATE_FOLDER, '--show-interactive-dev-session=false'],
-    {
-      cwd: root,
-      // Close stdin so that wrangler cannot prompt, and start a new process group so that we can stop all of its children.
-      stdio: ['ignore', 'pipe', 'pipe'],
-      detached: process.platform !== 'win32',
-      env: { ...process.env, ...QUIET },
-    },
-  )
-}
-
-/** Buffers the Worker's output during startup, to explain a failed start, and prints it directly afterwards. */
-class Output {
-  #buffered = ''
-  #live = false
-
-  take(chunk: Buffer): void {
-    if (this.#live) process.stdout.write(chunk)
-    else this.#buffered += chunk.toString()
-  }
-
-  goLive(): void {
-    this.#live = true
-    this.#buffered = ''
-  }
-
-  buffered(): string {
-    return this.#buffered
+  return {
+    'worker.js': worker.outputFiles.map(({ text }) => text).join(''),
+    'dashboard.js': `export const { files, headers } = ${JSON.stringify(dashboard)}`,
   }
 }
 
-/** Returns whether the edge is healthy, still starting, or misconfigured. In the last case, the result includes the edge's explanation. */
-async function stateOf(
-  address: string,
-): Promise<'healthy' | 'starting' | { readonly misconfigured: string }> {
+/** Builds the edge and replaces the running one, which keeps running if the build fails. */
+async function startEdge(): Promise<void> {
+  const modules = await buildModules()
+  const config = sourceConfig()
+
+  // wrangler.toml holds the safe production defaults, so the permissive local values are set here.
+  ensureDevVars(root)
+  const vars = { ...config.vars, ...readDevVars(root), FEATURES: '*', NETWORKS: '*' }
+
+  await stopEdge()
+  const workerd = launchWorker({
+    project: root,
+    config: { ...config, vars },
+    modules,
+    port,
+    // `wrangler dev` keeps its objects in the same place.
+    stateFolder: join(root, STATE_FOLDER, 'v3', 'do'),
+  })
+  running = workerd
+  await workerd.listening
+
+  void workerd.ended.then(() => {
+    const { exitCode, signalCode } = workerd.child
+    // A terminal sends Ctrl-C to workerd too, which may end before our own handler has run.
+    if (signalCode === 'SIGINT') {
+      process.exit(0)
+    }
+    if (running === workerd) {
+      fail(`The local edge ended unexpectedly (${signalCode ?? `exit code ${exitCode}`})`)
+    }
+  })
+
+  await checkHealth()
+}
+
+async function stopEdge(): Promise<void> {
+  const workerd = running
+  running = undefined
+  await workerd?.stop()
+}
+
+async function checkHealth(): Promise<void> {
+  const response = await fetch(`${address}/health`, { signal: AbortSignal.timeout(HEALTH_TIMEOUT_MS) })
+  const text = await response.text()
+  if (response.ok) {
+    return
+  }
+
+  const isJson = response.headers.get('Content-Type')?.includes('json')
+  const error = isJson ? JSON.parse(text).error : undefined
+  if (error?.code === 'misconfigured') {
+    throw new Error(`${error.message} (in ${SETTINGS_FILES.join(' or ')})`)
+  }
+  throw new Error(`/health answered with status ${response.status}: ${text}`)
+}
+
+async function restartEdge(): Promise<void> {
   try {
-    const response = await fetch(`${address}/health`, { signal: AbortSignal.timeout(2_000) })
-    if (response.status === 200) return 'healthy'
-    const { error } = (await response.json()) as { error?: { code: string; message: string } }
-    return error?.code === 'misconfigured' ? { misconfigured: error.message } : 'starting'
-  } catch {
-    return 'starting'
+    await startEdge()
+    process.stdout.write('Restarted with your changes.\n')
+  } catch (error) {
+    process.stderr.write(
+      `Waypost cannot restart: ${(error as Error).message}\nWaiting for the next change.\n`,
+    )
   }
 }
 
-/** Signals the process group of wrangler, esbuild and workerd. It is not an error if they have already exited. */
-function signalGroup(child: ChildProcess, signal: NodeJS.Signals): void {
-  if (child.pid === undefined) return
-  try {
-    if (process.platform === 'win32') child.kill(signal)
-    else process.kill(-child.pid, signal)
-  } catch {
-    // The process group has already exited.
+/** Restarts the edge after each change. A restart waits for the previous start to finish. */
+function watchSources(firstStart: Promise<void>): void {
+  let previous = firstStart
+  let timer: NodeJS.Timeout | undefined
+  const onChange = () => {
+    clearTimeout(timer)
+    timer = setTimeout(() => {
+      previous = previous.then(restartEdge)
+    }, CHANGE_DELAY_MS)
   }
+
+  for (const folder of SOURCE_FOLDERS) {
+    watch(join(root, folder), { recursive: true }, (_, name) => {
+      if (/\.(css|html|js|json|sql|svg|tsx?)$/.test(name ?? '')) {
+        onChange()
+      }
+    })
+  }
+
+  watch(root, (_, name) => {
+    if (SETTINGS_FILES.includes(name ?? '')) {
+      onChange()
+    }
+  })
 }
 
-const sleep = (ms: number) => new Promise<void>((resolve) => setTimeout(resolve, ms))
+async function exit(): Promise<void> {
+  await stopEdge()
+  process.exit(0)
+}
 
 const port = await choosePort()
 const address = `http://localhost:${port}`
-const output = new Output()
-ensureDevVars(root)
-const child = startWrangler(port)
-child.stdout?.on('data', (chunk: Buffer) => output.take(chunk))
-child.stderr?.on('data', (chunk: Buffer) => output.take(chunk))
+let running: Workerd | undefined
 
-let stopping = false
-let failed = false
-const exited = new Promise<number>((resolve) => {
-  child.once('error', () => resolve(1))
-  child.once('exit', (code, signal) => resolve(code ?? (signal === null ? 1 : 128)))
-})
-
-function stop(): void {
-  if (stopping) return
-  stopping = true
-  signalGroup(child, 'SIGTERM')
-  setTimeout(() => signalGroup(child, 'SIGKILL'), STOP_MS_MAX).unref()
+for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
+  process.on(signal, exit)
 }
-for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, stop)
-
-// npm sends SIGTERM to the shell that runs us, and the shell exits without forwarding it. So we also stop when our parent process
-// disappears.
-const parent = process.ppid
-setInterval(() => {
-  if (process.ppid !== parent) stop()
-}, PARENT_CHECK_MS).unref()
-
-async function announceWhenHealthy(): Promise<void> {
-  const deadlineMs = performance.now() + START_MS_MAX
-  while (!stopping && child.exitCode === null && child.signalCode === null) {
-    const state = await stateOf(address)
-    if (typeof state === 'object') {
-      process.stderr.write(`Waypost cannot start: ${state.misconfigured} (in wrangler.toml or .dev.vars)\n`)
-      failed = true
-      return stop()
-    }
-    if (state === 'healthy') {
-      output.goLive()
-      process.stdout.write(
-        `Waypost is running at ${address}\n\n` +
-          `  dashboard   ${address}/\n` +
-          `  health      ${address}/health\n` +
-          `  clients     connect('${address}')\n` +
-          `  state       ${STATE_FOLDER} (delete it to begin anew)\n` +
-          '  admin       The dashboard asks for the ADMIN_TOKEN in .dev.vars.\n\n' +
-          'Stop with Ctrl-C.\n',
-      )
-      return
-    }
-    if (performance.now() > deadlineMs) {
-      process.stderr.write(
-        `${output.buffered()}\nWaypost did not answer ${address}/health within ${START_MS_MAX / 1000} s\n`,
-      )
-      failed = true
-      stop()
-      return
-    }
-    await sleep(200)
-  }
-}
+onParentExit(exit)
 
 process.stdout.write('Starting Waypost …\n')
-await Promise.race([announceWhenHealthy(), exited])
-const code = await exited
-// wrangler has ended. Kill the processes that it left behind.
-signalGroup(child, 'SIGKILL')
-if (!stopping) {
-  process.stderr.write(`${output.buffered()}\nThe local edge ended unexpectedly (exit code ${code})\n`)
-  failed = true
-}
-process.exit(failed ? 1 : 0)
+// Create the file before we watch it, or its creation would cause a restart.
+ensureDevVars(root)
+const started = startEdge().catch((error) => fail(`Waypost cannot start: ${error.message}`))
+watchSources(started)
+await started
+
+process.stdout.write(
+  `Waypost is running at ${address}\n\n` +
+    `  dashboard   ${address}/\n` +
+    `  health      ${address}/health\n` +
+    `  clients     connect('${address}')\n` +
+    `  state       ${STATE_FOLDER} (delete it to begin anew)\n` +
+    '  admin       The dashboard asks for the ADMIN_TOKEN in .dev.vars.\n\n' +
+    'Stop with Ctrl-C.\n',
+)
