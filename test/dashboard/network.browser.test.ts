@@ -221,12 +221,12 @@ describe('network page: a thousand peers with six thousand links', () => {
       await mouse.up()
     })
     const rounded = Object.entries(work).map(([name, value]) => `${name} ${value.toFixed(1)}`)
-    process.stdout.write(`a thousand peers: settled in ${Math.round(settledMs)} ms, ${rounded.join(', ')}\n`)
+    console.log(`a thousand peers: settled in ${Math.round(settledMs)} ms, ${rounded.join(', ')}`)
     expect(work.frames).toBeGreaterThan(10)
     const after = await drawn()
     const pictures = after.pictures - before.pictures
     const strokes = (after.strokes - before.strokes) / pictures
-    process.stdout.write(`${pictures} pictures of ${Math.round(strokes)} strokes in ${work.frames} frames\n`)
+    console.log(`${pictures} pictures of ${Math.round(strokes)} strokes in ${work.frames} frames`)
     // The page must draw only once per frame, however many events arrive. It must also batch many links into each canvas stroke, because
     // drawing links one by one is slow.
     expect(pictures).toBeGreaterThan(10)

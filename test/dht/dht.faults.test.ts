@@ -10,7 +10,7 @@ it('loses no data when the edge is killed while shards split', {
 }, async () => {
   const seed = Math.floor(Math.random() * 2 ** 31)
   const { faults, counts } = await killShards({ kills: 3, seed })
-  process.stdout.write(`shards (seed ${seed}): ${JSON.stringify(counts)}\n`)
+  console.log(`shards (seed ${seed}): ${JSON.stringify(counts)}`)
   expect(faults).toEqual([])
   // Checks that many names were written, and that some shards split more than once.
   expect(counts.written).toBeGreaterThan(100)

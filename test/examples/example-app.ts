@@ -9,6 +9,7 @@ import { promisify } from 'node:util'
 import { filesOf } from '../../cli/examples.ts'
 import { writeWorkerConfig } from '../../cli/init.ts'
 import { root } from '../../scripts/paths.ts'
+import { logStreams } from '../support/child-output.ts'
 import { freePort } from '../support/local-edge.ts'
 
 const CLI = join(root, 'dist/cli/index.js')
@@ -56,8 +57,9 @@ export class ExampleApp {
     const child = spawn(process.execPath, all, {
       cwd: this.folder,
       env,
-      stdio: ['ignore', 'pipe', 'inherit'],
+      stdio: ['ignore', 'pipe', 'pipe'],
     })
+    logStreams(child.stderr)
     const ended = new Promise((resolve) => child.once('exit', resolve))
     const stop = () => {
       child.kill()

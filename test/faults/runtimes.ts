@@ -9,6 +9,7 @@ import { dist, root } from '../../scripts/paths.ts'
 import type { TestBrowser } from '../support/browser.ts'
 import { bundled } from '../support/bundles.ts'
 import { cheapNodeIdsBundled } from '../support/cheap-node-ids.ts'
+import { logStreams } from '../support/child-output.ts'
 import { pageScript } from '../support/page-script.ts'
 import type { ClientName, Event } from './events.ts'
 import { machineMs, record } from './history.ts'
@@ -77,7 +78,9 @@ export class NodeRuntime implements Runtime {
   static async start(history: string, label: string, edges: readonly string[]): Promise<NodeRuntime> {
     program ??= buildProgram()
     const args = [history, label, ...edges.map((edge) => new URL(edge).port)]
-    return new NodeRuntime(fork(await program, args, { execArgv: ['--no-warnings'] }))
+    const child = fork(await program, args, { execArgv: ['--no-warnings'], silent: true })
+    logStreams(child.stdout, child.stderr)
+    return new NodeRuntime(child)
   }
 
   call(_client: ClientName, method: keyof Host, ...args: unknown[]): Promise<unknown> {

@@ -7,6 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { root } from '../../scripts/paths.ts'
+import { logStreams } from '../support/child-output.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { seeded } from '../support/seeded-random.ts'
@@ -55,8 +56,9 @@ class Person {
     const args = ['--disable-warning=ExperimentalWarning', path, url, directory, this.#name]
     const child = spawn(process.execPath, [...args, JSON.stringify(numbers)], {
       cwd: root,
-      stdio: ['pipe', 'pipe', 'inherit'],
+      stdio: ['pipe', 'pipe', 'pipe'],
     })
+    logStreams(child.stderr)
     const life = ++this.#life
     this.isOpen = false
     this.#child = child

@@ -13,7 +13,7 @@ it('mail survives kills of clients and of the edge, and arrives in order without
 }, async () => {
   const seed = Math.floor(Math.random() * 2 ** 31)
   const { faults, counts } = await killPeople({ kills: 4, edgeShare: 0.25, cutShare: 0.5, seed })
-  process.stdout.write(`mail (seed ${seed}): ${JSON.stringify(counts)}\n`)
+  console.log(`mail (seed ${seed}): ${JSON.stringify(counts)}`)
   expect(faults).toEqual([])
   expect(counts.sent).toBeGreaterThan(10)
   expect(counts.heard).toBeGreaterThanOrEqual(counts.sent)

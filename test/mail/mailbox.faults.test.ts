@@ -10,7 +10,7 @@ const timeout = 240_000
 async function survives(terms: Omit<KillTerms, 'seed'>): Promise<void> {
   const seed = Math.floor(Math.random() * 2 ** 31)
   const { faults, counts } = await killAgainAndAgain({ ...terms, seed })
-  process.stdout.write(`mailboxes (seed ${seed}): ${JSON.stringify(counts)}\n`)
+  console.log(`mailboxes (seed ${seed}): ${JSON.stringify(counts)}`)
   // One bug usually affects many envelopes, so showing the first ten faults is enough.
   expect([faults.length, ...faults.slice(0, 10)]).toEqual([0])
   expect(counts.delivered).toBe(counts.answered)

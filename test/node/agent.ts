@@ -4,6 +4,7 @@ import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { buildSync } from 'esbuild'
 import { dist } from '../../scripts/paths.ts'
+import { logStreams } from '../support/child-output.ts'
 import type { calls } from './agent-calls.ts'
 
 type Calls = typeof calls
@@ -34,9 +35,10 @@ export function startAgent(prefix: readonly string[] = []): Agent {
   isBuilt = true
   const [command = '', ...words] = [...prefix, process.execPath, '--no-warnings', PROGRAM]
   const child = spawn(command, words, {
-    stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
+    stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
     serialization: 'advanced',
   })
+  logStreams(child.stdout, child.stderr)
   const waiting: PromiseWithResolvers<unknown>[] = []
   child.on('message', ([id, result, error]: [number, unknown, string?]) =>
     error === undefined ? waiting[id]?.resolve(result) : waiting[id]?.reject(new Error(error)),

@@ -10,6 +10,7 @@ import { type Browser, chromium, type Page } from 'playwright-core'
 import { afterAll, beforeAll, expect, inject, it, onTestFinished } from 'vitest'
 import { EXAMPLES, filesOf } from '../../cli/examples.ts'
 import { findBrowser } from '../../scripts/find-browser.mjs'
+import { logStreams } from '../support/child-output.ts'
 
 /** Installing takes half a minute of CPU time, which can mean several minutes on a busy machine. */
 const TIMEOUT_MS = 480_000
@@ -27,7 +28,7 @@ const env = {
 }
 
 const run = (command: string, ...args: string[]) =>
-  execFileSync(command, args, { cwd: app, env, stdio: ['ignore', 'pipe', 'inherit'], encoding: 'utf8' })
+  execFileSync(command, args, { cwd: app, env, stdio: ['ignore', 'pipe', 'pipe'], encoding: 'utf8' })
 
 /** Creates an app in the previous app's folder, so that the installed packages are reused. Installation takes most of a test's time. */
 function init(...options: string[]): void {
@@ -140,7 +141,8 @@ async function newPage(): Promise<Page> {
 }
 
 async function withApp(use: (url: string) => Promise<void>, cwd = app): Promise<void> {
-  const dev = spawn('npx', ['waypost', 'dev'], { cwd, env, stdio: ['ignore', 'pipe', 'inherit'] })
+  const dev = spawn('npx', ['waypost', 'dev'], { cwd, env, stdio: ['ignore', 'pipe', 'pipe'] })
+  logStreams(dev.stderr)
   const ended = new Promise((resolve) => dev.once('exit', resolve))
   try {
     await use(await printedUrl(dev))

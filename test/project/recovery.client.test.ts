@@ -13,6 +13,7 @@ import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import { createToken } from '../../client/token.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { root } from '../../scripts/paths.ts'
+import { logStreams } from '../support/child-output.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { HttpOnlyProxy } from '../support/http-only-proxy.ts'
@@ -139,7 +140,8 @@ it.each(['websocket', 'http'])(
     process.on('exit', () => console.log(Math.round(performance.now() - closingAtMs)))
     await waypost.close()`
     const args = ['--no-warnings', '--input-type=module', '-e', source, proxy.url, directory, newRoom()]
-    const child = spawn(process.execPath, args, { cwd: root, stdio: ['pipe', 'pipe', 'inherit'] })
+    const child = spawn(process.execPath, args, { cwd: root, stdio: ['pipe', 'pipe', 'pipe'] })
+    logStreams(child.stderr)
     onTestFinished(() => void child.kill())
     expect(String(await once(child.stdout, 'data')).trim()).toBe(transport)
     proxy.goSilent()

@@ -139,7 +139,7 @@ export class TestBrowser {
 
   async #open(context: BrowserContext): Promise<Page> {
     const page = await context.newPage()
-    page.on('pageerror', (error) => process.stderr.write(`page error: ${error.stack ?? error.message}\n`))
+    page.on('pageerror', (error) => console.log(`page error: ${error.stack ?? error.message}`))
     await page.goto(this.#url)
     await page.waitForFunction('globalThis.ready === true')
     return page

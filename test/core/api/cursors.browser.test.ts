@@ -62,7 +62,7 @@ it('the other page sees cursor movement within 50 ms, and always gets the last p
   })
   const { delays } = await seeing
   const [median = 0] = delays.sort((a, b) => a - b).slice(delays.length / 2)
-  process.stdout.write(`cursors: ${delays.length} updates in 2 s, median delay ${median} ms\n`)
+  console.log(`cursors: ${delays.length} updates in 2 s, median delay ${median} ms`)
   expect(delays.length).toBeGreaterThan(50)
   expect(median).toBeLessThan(50)
 })

@@ -118,9 +118,7 @@ it('despite random failures, acknowledged messages arrive once and in order, and
   }
   const messages = acknowledged()
   const failures = clients.flatMap(({ failures }) => failures.map(({ code }) => code))
-  process.stdout.write(
-    `chaos: ${messages} messages acknowledged, ${failures.length} sends failed with a reason\n`,
-  )
+  console.log(`chaos: ${messages} messages acknowledged, ${failures.length} sends failed with a reason`)
   expect(messages).toBeGreaterThan(MESSAGES_LEAST)
   for (const code of failures) expect(['peer-unreachable', 'timeout']).toContain(code)
 })

@@ -57,8 +57,8 @@ describe('a peer whose network goes silent', () => {
     tags: ['slow'],
   }, async () => {
     const [byDefault, configured] = await Promise.all([measure(edges[0]), measure(edges[1])])
-    process.stdout.write(
-      `presence: noticed after ${Math.round(byDefault)} ms, or ${Math.round(configured)} ms with 3,000 ms\n`,
+    console.log(
+      `presence: noticed after ${Math.round(byDefault)} ms, or ${Math.round(configured)} ms with 3,000 ms`,
     )
     expect(byDefault).toBeLessThan(45_000)
     expect(configured).toBeLessThan(3_000 + 12_000)

@@ -76,7 +76,7 @@ it('a slow member does not delay other members, and the edge queues only a limit
   await alice.member.next('relay')
   alice.member.send({ kind: 'relay', address, payload: utf8('welcome back') })
   await slow.until(() => chunks().length === taken + 1)
-  process.stdout.write(
-    `slow member: ${taken} of ${CHUNKS} chunks taken; others waited ${Math.max(...waits).toFixed(0)} ms at most\n`,
+  console.log(
+    `slow member: ${taken} of ${CHUNKS} chunks taken; others waited ${Math.max(...waits).toFixed(0)} ms at most`,
   )
 })

@@ -3,6 +3,7 @@
 
 import { type ChildProcess, fork } from 'node:child_process'
 import { cpuSeconds } from '../../../bench/process-cost.ts'
+import { logStreams } from '../../support/child-output.ts'
 import { type EdgeVars, LocalEdge } from '../../support/local-edge.ts'
 import type { Tally } from './tally.ts'
 
@@ -39,7 +40,8 @@ class Child {
   #changed: () => void = () => {}
 
   constructor(file: string) {
-    this.#process = fork(new URL(file, import.meta.url), { execArgv: ['--no-warnings'] })
+    this.#process = fork(new URL(file, import.meta.url), { execArgv: ['--no-warnings'], silent: true })
+    logStreams(this.#process.stdout, this.#process.stderr)
     this.#process.on('message', (message) => {
       this.#heard.push(message as Record<string, unknown>)
       this.#changed()

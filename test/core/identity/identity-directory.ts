@@ -10,6 +10,7 @@ import { identitiesIn, openPersistentIdentity } from '../../../client/core/ident
 import type { PersistentIdentity } from '../../../client/index.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { root } from '../../../scripts/paths.ts'
+import { logStreams } from '../../support/child-output.ts'
 
 let server: Server
 export let url = ''
@@ -71,8 +72,9 @@ export function program(source: string): { child: ChildProcess; says: () => stri
   const flags = ['--disable-warning=ExperimentalWarning', '--input-type=module']
   const child = spawn(process.execPath, [...flags, '-e', head + source, url, directory], {
     cwd: root,
-    stdio: ['ignore', 'pipe', 'inherit'],
+    stdio: ['ignore', 'pipe', 'pipe'],
   })
+  logStreams(child.stderr)
   children.push(child)
   let text = ''
   child.stdout?.on('data', (chunk: Buffer) => {

@@ -150,7 +150,7 @@ describe.skipIf(lacking !== '')(`with a real TURN server${lacking}`, () => {
       )
       .toBeGreaterThanOrEqual(4)
     const { count, numbers, silenceMs } = await endCounting(alice, bob)
-    process.stdout.write(`${count} numbers, ${ended.size} expired, silence ${Math.round(silenceMs)} ms\n`)
+    console.log(`${count} numbers, ${ended.size} expired, silence ${Math.round(silenceMs)} ms`)
     expect(numbers).toEqual(Array.from({ length: count }, (_, n) => n))
     // The first two sets of credentials have expired at both ends.
     expect(ended.size).toBeGreaterThanOrEqual(4)

@@ -5,6 +5,7 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { setTimeout } from 'node:timers/promises'
 import { root } from '../../../scripts/paths.ts'
+import { logStreams } from '../child-output.ts'
 import { type EdgeOptions, freePort } from '../local-edge.ts'
 import { RawSocket } from '../raw-socket.ts'
 
@@ -47,8 +48,9 @@ export async function startOriginal(script: string): Promise<OriginalServer> {
     cwd: root,
     env: { PORT: `${port}` },
     execArgv: [],
-    stdio: ['ignore', 'ignore', 'inherit', 'ipc'],
+    stdio: ['ignore', 'ignore', 'pipe', 'ipc'],
   })
+  logStreams(child.stderr)
   process.once('exit', () => child.kill('SIGKILL'))
   while (!(await listens(port))) {
     if (child.exitCode !== null) throw new Error(`${script} ended with ${child.exitCode}`)
