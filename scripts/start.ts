@@ -2,7 +2,7 @@
 // state that persists between runs. It prints the address once /health responds, and restarts the
 // edge when a source file or a setting changes.
 
-import { watch } from 'node:fs'
+import { type FSWatcher, readdirSync, watch } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { build } from 'esbuild'
@@ -24,6 +24,7 @@ const CHANGE_DELAY_MS = 100
 
 const STATE_FOLDER = '.wrangler/state'
 const SOURCE_FOLDERS = ['client', 'dashboard', 'durable-objects', 'protocol', 'workers']
+const SOURCE_FILE = /\.(css|html|js|json|sql|svg|ts)$/
 const SETTINGS_FILES = ['wrangler.toml', DEV_VARS]
 
 /** The edge with every feature, mounted at the root together with its dashboard. */
@@ -145,41 +146,58 @@ async function checkHealth(): Promise<void> {
   throw new Error(`/health answered with status ${response.status}: ${text}`)
 }
 
-async function restartEdge(): Promise<void> {
-  try {
-    await startEdge()
-    process.stdout.write('Restarted with your changes.\n')
-  } catch (error) {
-    process.stderr.write(
-      `Waypost cannot restart: ${(error as Error).message}\nWaiting for the next change.\n`,
-    )
-  }
-}
-
 /** Restarts the edge after each change. A restart waits for the previous start to finish. */
-function watchSources(firstStart: Promise<void>): void {
+function restartOnChanges(firstStart: Promise<void>): void {
   let previous = firstStart
   let timer: NodeJS.Timeout | undefined
-  const onChange = () => {
+  let watchers = watchSources(onChange)
+
+  function onChange(): void {
     clearTimeout(timer)
     timer = setTimeout(() => {
-      previous = previous.then(restartEdge)
+      previous = previous.then(restart)
     }, CHANGE_DELAY_MS)
   }
 
-  for (const folder of SOURCE_FOLDERS) {
-    watch(join(root, folder), { recursive: true }, (_, name) => {
-      if (/\.(css|html|js|json|sql|svg|tsx?)$/.test(name ?? '')) {
+  async function restart(): Promise<void> {
+    try {
+      // The change may have added or replaced folders.
+      const outdated = watchers
+      watchers = watchSources(onChange)
+      for (const watcher of outdated) {
+        watcher.close()
+      }
+
+      await startEdge()
+      process.stdout.write('Restarted with your changes.\n')
+    } catch (error) {
+      const { message } = error as Error
+      process.stderr.write(`Waypost cannot restart: ${message}\nWaiting for the next change.\n`)
+    }
+  }
+}
+
+/**
+ * Watches each folder separately. On Linux, the recursive mode of Node 24 loses track of a file
+ * once an editor has replaced it by renaming.
+ */
+function watchSources(onChange: () => void): readonly FSWatcher[] {
+  const watchFolder = (folder: string, isRelevant: (name: string) => boolean) =>
+    watch(folder, (_, name) => {
+      if (name === null || isRelevant(name)) {
         onChange()
       }
-    })
-  }
+    }).on('error', onChange) // Windows reports a deleted folder as an error.
 
-  watch(root, (_, name) => {
-    if (SETTINGS_FILES.includes(name ?? '')) {
-      onChange()
-    }
-  })
+  const entries = SOURCE_FOLDERS.flatMap((name) =>
+    readdirSync(join(root, name), { recursive: true, withFileTypes: true }),
+  )
+  const folders = new Set(entries.map(({ parentPath }) => parentPath))
+
+  return [
+    watchFolder(root, (name) => SETTINGS_FILES.includes(name)),
+    ...[...folders].map((folder) => watchFolder(folder, (name) => SOURCE_FILE.test(name))),
+  ]
 }
 
 async function exit(): Promise<void> {
@@ -200,7 +218,7 @@ process.stdout.write('Starting Waypost …\n')
 // Create the file before we watch it, or its creation would cause a restart.
 ensureDevVars(root)
 const started = startEdge().catch((error) => fail(`Waypost cannot start: ${error.message}`))
-watchSources(started)
+restartOnChanges(started)
 await started
 
 process.stdout.write(
