@@ -128,6 +128,16 @@ describe('a token that is signed with a key at TOKEN_JWKS_URL', () => {
     await expect(verify(first.sign(), raw)).rejects.toThrow(Unavailable)
   })
 
+  it('logs why a download failed', async () => {
+    const log = vi.spyOn(console, 'log').mockImplementation(() => {})
+    published = 'down'
+    // The log is rate-limited, and earlier tests have written to it at later times.
+    nowMs += 86_400_000
+
+    await expect(verify(first.sign(), raw)).rejects.toThrow(Unavailable)
+    expect(JSON.stringify(log.mock.calls)).toMatch(/TOKEN_JWKS_URL.*status 503/)
+  })
+
   it('waits for a download that another request has started', async () => {
     const [started, response] = [Promise.withResolvers<void>(), Promise.withResolvers<Response>()]
     download.mockImplementation(() => {

@@ -10,6 +10,7 @@ import {
 } from '../../../protocol/core/access/access.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
+import { logFailure } from '../metrics/log.ts'
 import { Unavailable } from '../refusal.ts'
 import type { Settings } from '../settings/settings.ts'
 
@@ -60,10 +61,16 @@ class PublicKeys {
     this.#busyUntilMs = this.#triedAtMs + DOWNLOAD_MS
     try {
       const response = await fetch(this.url, { redirect: 'manual', signal: AbortSignal.timeout(DOWNLOAD_MS) })
+      if (!response.ok) {
+        await response.body?.cancel()
+        throw new Error(`the server answered with status ${response.status}`)
+      }
+
       this.#keys = createLocalJWKSet(JSON.parse(await response.text()))
       this.#loadedAtMs = Date.now()
       return true
-    } catch {
+    } catch (error) {
+      logFailure('downloading the keys at TOKEN_JWKS_URL')(error)
       return false
     } finally {
       this.#busyUntilMs = 0
