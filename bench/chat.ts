@@ -2,8 +2,9 @@
 // visitor with an empty cache joins it. Each library talks to its own server, and all servers are equally far away.
 
 import type { Page } from 'playwright-core'
+import { installFolder } from '../scripts/install-folder.ts'
 import { PEER_SERVER } from '../test/compat/peerjs/library.ts'
-import { installWebtorrent, TRACKER_SERVER } from '../test/compat/tracker/library.ts'
+import { TRACKER_SERVER, WEBTORRENT_FOLDER } from '../test/compat/tracker/library.ts'
 import { startOriginal } from '../test/support/compat/wire.ts'
 import {
   type Benchmark,
@@ -45,7 +46,7 @@ async function startServer(stack: AsyncDisposableStack, library: Library): Promi
     const script = await bundle({ entryPoints: ['bench/bare/partyserver.ts'], minify: true })
     return stack.use(await startWorkerd({ script, classes: { Chat: 'Chat' }, settings: {} })).port
   }
-  if (library === 'Trystero') installWebtorrent()
+  installFolder(library === 'PeerJS' ? 'bench/competitors' : WEBTORRENT_FOLDER)
   const server = await startOriginal(library === 'PeerJS' ? PEER_SERVER : TRACKER_SERVER)
   stack.defer(() => void server.process.kill())
   return server.port

@@ -1,6 +1,7 @@
 // Measures the compatibility routes for other libraries: 200 clients in pairs send messages of 1.2 KB to each other. Each route is compared
 // with a bare object, and with the library's own server. All servers are put under load at the same time.
 
+import { installFolder } from '../scripts/install-folder.ts'
 import * as parties from '../test/compat/parties/library.ts'
 import * as peerjs from '../test/compat/peerjs/library.ts'
 import * as tracker from '../test/compat/tracker/library.ts'
@@ -122,7 +123,10 @@ export const compatRoutes: readonly Benchmark[] = [
   compat(peerjs.wire, {
     '': bare('BarePeerjs'),
     '/one-object': bare('BarePeerjs', { ONE_OBJECT: 'yes' }),
-    '/original': () => original(peerjs.PEER_SERVER, '/compat/peerjs'),
+    '/original': () => {
+      installFolder('bench/competitors')
+      return original(peerjs.PEER_SERVER, '/compat/peerjs')
+    },
   }),
   compat(yWebrtc.wire, {
     '': bare('BareYWebrtc'),
@@ -131,7 +135,7 @@ export const compatRoutes: readonly Benchmark[] = [
   compat(tracker.announcingWire, {
     '': bare('BareTracker'),
     '/original': () => {
-      tracker.installWebtorrent()
+      installFolder(tracker.WEBTORRENT_FOLDER)
       return original(tracker.TRACKER_SERVER, 'compat/tracker')
     },
   }),

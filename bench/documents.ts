@@ -6,6 +6,7 @@ import { once } from 'node:events'
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import * as Y from 'yjs'
+import { installFolder } from '../scripts/install-folder.ts'
 import { root } from '../scripts/paths.ts'
 import { seeded } from '../test/support/seeded-random.ts'
 import {
@@ -53,7 +54,7 @@ function call<Name extends keyof Actions>(page: Page, name: Name, ...args: Param
 
 async function startServer(stack: AsyncDisposableStack, library: Library): Promise<number> {
   if (library === WAYPOST) return stack.use(await startEdgeForPages()).port
-  const child = fork(join(root, 'bench', 'documents', 'server.ts'), [library.toLowerCase()], {
+  const child = fork(join(root, 'bench', 'competitors', 'document-server.ts'), [library.toLowerCase()], {
     stdio: ['ignore', 'ignore', 'inherit', 'ipc'],
   })
   stack.defer(() => void child.kill())
@@ -72,6 +73,7 @@ function initialText(): number[] {
 
 /** Opens a writer and a reader for each library, and waits until both have the text. Only the reader's connection is delayed. */
 async function openPairs(stack: AsyncDisposableStack, roundTripMs: number) {
+  installFolder('bench/competitors')
   const site = stack.use(await serveSite(LIBRARIES.map(pageOf)))
   const ports = await byName(LIBRARIES, (library) => startServer(stack, library))
   progress.show('opening the documents')

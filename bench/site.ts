@@ -2,6 +2,7 @@
 // The pages import Waypost's sources for the sake of their types, but the build replaces those imports with the npm package.
 
 import { once } from 'node:events'
+import { existsSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -31,6 +32,12 @@ function add(path: string, type: string, text: string): void {
   files.set(path, { type, brotli: brotliCompressSync(text), gzipBytes: gzipSync(text).length })
 }
 
+/** A page that imports the packages of competitors/ has to be in that folder. */
+function sourceOf(page: string): string {
+  const path = join(root, 'bench', 'pages', `${page}.ts`)
+  return existsSync(path) ? path : join(root, 'bench', 'competitors', `${page}.ts`)
+}
+
 async function buildPage(page: string): Promise<void> {
   progress.show(`building the page ${page}`)
   await buildPackage()
@@ -40,8 +47,12 @@ async function buildPage(page: string): Promise<void> {
     publicDir: false,
     logLevel: 'error',
     base: `/${page}/`,
-    resolve: { alias: [{ find: /^\.\.\/\.\.\/(client\/.*)\.ts$/, replacement: `${PACKAGE}/$1.js` }] },
-    build: { write: false, rolldownOptions: { input: join(root, 'bench', 'pages', `${page}.ts`) } },
+    resolve: {
+      // A second copy from competitors/ would make a competitor's page larger than it really is.
+      dedupe: ['lib0', 'y-protocols'],
+      alias: [{ find: /^\.\.\/\.\.\/(client\/.*)\.ts$/, replacement: `${PACKAGE}/$1.js` }],
+    },
+    build: { write: false, rolldownOptions: { input: sourceOf(page) } },
   })) as Rolldown.RolldownOutput
   const chunks = new Map(output.flatMap((each) => (each.type === 'chunk' ? [[each.fileName, each]] : [])))
   for (const [name, { code }] of chunks) add(`/${page}/${name}`, 'text/javascript', code)

@@ -9,7 +9,7 @@ const PATH = import.meta.url.endsWith('.ts') ? '../examples' : '../../examples'
 export const EXAMPLES_FOLDER = fileURLToPath(new URL(PATH, import.meta.url))
 
 export const EXAMPLES = readdirSync(EXAMPLES_FOLDER, { withFileTypes: true })
-  .filter((entry) => entry.isDirectory() && entry.name !== 'shared')
+  .filter((entry) => entry.isDirectory() && !['shared', 'node_modules'].includes(entry.name))
   .map(({ name }) => name)
 
 /** Returns the text of each file of a standalone app: the example's own files, and beside them those that it uses from examples/shared. */

@@ -1,7 +1,7 @@
 // `npx waypost init` creates a small, working application from one of the examples.
 
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { join, relative, resolve } from 'node:path'
+import { join, relative, resolve, sep } from 'node:path'
 import { CommandError } from './command-error.ts'
 import { ensureDevVars, ignoreInGit } from './dev-vars.ts'
 import { EXAMPLES, filesOf } from './examples.ts'
@@ -106,5 +106,5 @@ function ownSource(folder: string): string | undefined {
   const installedIn = join(OWN_PACKAGE, '..', '..')
   const { dependencies, devDependencies } = readPackageJson(installedIn) ?? {}
   const [, file] = /^file:(.+)$/.exec(dependencies?.waypost ?? devDependencies?.waypost ?? '') ?? []
-  return file && `file:${relative(folder, resolve(installedIn, file))}`
+  return file && `file:${relative(folder, resolve(installedIn, file)).replaceAll(sep, '/')}`
 }

@@ -17,8 +17,11 @@ export const OWN_PACKAGE = dirname(createRequire(import.meta.url).resolve('waypo
 export const INSTALL_SCRIPTS = { node: true, workerd: true, esbuild: true }
 
 /** Returns the version of the given package that Waypost's own tests use. */
-export const testedVersion = (name: string): string | undefined =>
-  JSON.parse(readFileSync(join(OWN_PACKAGE, 'package.json'), 'utf8')).devDependencies[name]
+export function testedVersion(name: string): string | undefined {
+  const versionIn = (manifest: string) =>
+    JSON.parse(readFileSync(join(OWN_PACKAGE, manifest), 'utf8')).devDependencies[name]
+  return versionIn('package.json') ?? versionIn('examples/package.json')
+}
 
 /** Returns a folder whose `node_modules` contains the tested version of a tool. The first call downloads it. */
 export function toolFolder(name: string): string {

@@ -1,8 +1,8 @@
 // Bundles the client for the npm package, for pages without a bundler, and for size measurements.
 
-import { join } from 'node:path'
+import { join, win32 } from 'node:path'
 import { type OutputChunk, type Plugin, rolldown } from 'rolldown'
-import { root } from './paths.ts'
+import { root, withForwardSlashes } from './paths.ts'
 
 const CORE = join(root, 'client', 'index.ts')
 
@@ -17,7 +17,7 @@ const COMPILE_AHEAD = '//# allFunctionsCalledOnLoad'
  * An application may import these modules without `connect`. They get a separate chunk, because bundlers are best at removing unused code
  * when it fills a whole file.
  */
-const WITHOUT_CONNECT = /[\\/]base[\\/](errors|version)\.ts$/
+const WITHOUT_CONNECT = /\/base\/(errors|version)\.ts$/
 /** JavaScript implementations of the cryptographic algorithms, for browsers that lack native support. */
 const CRYPTOGRAPHY = /\/crypto\/(noble|hybrid-kem|suite-selector)\.ts$/
 /** Servers import this module through `waypost/token`, and should not have to load the client with it. */
@@ -52,7 +52,16 @@ const FOLD_CONSTANTS = {
   codegen: { removeWhitespace: false },
 }
 
-const isOptional = (id: string) => Object.values(OPTIONAL).some((pattern) => pattern.test(id))
+/** Rolldown also asks about resolved paths, which begin with a letter on Windows. */
+export const isPackageImport = (id: string): boolean => /^[\w@]/.test(id) && !win32.isAbsolute(id)
+
+/** Returns a test of module IDs, which are paths with the system's own separators. */
+export function pathMatcher(pattern: RegExp): (id: string) => boolean {
+  return (id) => pattern.test(withForwardSlashes(id))
+}
+
+const isLater = pathMatcher(LATER)
+const isOptional = (id: string) => Object.values(OPTIONAL).some((pattern) => pathMatcher(pattern)(id))
 
 export interface ClientBundleOptions {
   /** The source path of each entry point, keyed by its output name. */
@@ -85,7 +94,7 @@ export async function bundleClient({
     cwd: root,
     input: entries,
     platform: 'browser',
-    external: isPage ? /^node:/ : /^[\w@]/,
+    external: isPage ? /^node:/ : isPackageImport,
     preserveEntrySignatures: isPage ? 'allow-extension' : 'strict',
     // Without this, the initial script would have to export every constant that only later chunks need.
     optimization: { inlineConst: { mode: 'all', pass: 2 } },
@@ -111,14 +120,14 @@ export async function bundleClient({
     chunkFileNames: chunkNames,
     codeSplitting: {
       groups: [
-        ...(isPage ? [] : [{ name: 'errors', test: WITHOUT_CONNECT }]),
+        ...(isPage ? [] : [{ name: 'errors', test: pathMatcher(WITHOUT_CONNECT) }]),
         { name, test: (id) => core.has(id) && (isPage || id !== CORE) },
-        ...(isPage ? [] : [{ name: 'access', test: TOKEN_RULES }]),
-        { name: 'small', test: SMALL },
-        { name: 'cryptography', test: CRYPTOGRAPHY },
-        { name: 'direct', test: DIRECT },
-        { name: 'later', test: (id) => LATER.test(id) && (isPage || !isOptional(id)) },
-        ...Object.entries(OPTIONAL).map(([name, test]) => ({ name, test })),
+        ...(isPage ? [] : [{ name: 'access', test: pathMatcher(TOKEN_RULES) }]),
+        { name: 'small', test: pathMatcher(SMALL) },
+        { name: 'cryptography', test: pathMatcher(CRYPTOGRAPHY) },
+        { name: 'direct', test: pathMatcher(DIRECT) },
+        { name: 'later', test: (id) => isLater(id) && (isPage || !isOptional(id)) },
+        ...Object.entries(OPTIONAL).map(([name, pattern]) => ({ name, test: pathMatcher(pattern) })),
       ],
     },
   })

@@ -1,17 +1,57 @@
-// Installs the packages of a folder that has its own lockfile. Such folders hold what `npm start` should not have to download.
+// Installs the packages of a folder that has its own lockfile. package-folders.ts lists them.
 
 import { spawnSync } from 'node:child_process'
-import { existsSync, readFileSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join, relative, resolve } from 'node:path'
+import { DatabaseSync } from 'node:sqlite'
+import { root } from './paths.ts'
 
-/** Does nothing if the packages are installed and the lockfile has not changed since. */
-export function installFolder(folder: string): void {
-  const lock = readFileSync(join(folder, 'package-lock.json'))
-  const installed = join(folder, 'node_modules', '.installed-lock')
-  if (existsSync(installed) && readFileSync(installed).equals(lock)) return
-  const shell = process.platform === 'win32'
-  const args = ['ci', '--ignore-scripts', '--no-audit']
-  const { status } = spawnSync('npm', args, { cwd: folder, stdio: 'inherit', shell })
-  if (status !== 0) throw new Error(`\`npm ci\` failed in ${folder}`)
-  writeFileSync(installed, lock)
+/** How long to wait for an installation in another process before failing. */
+const LOCK_WAIT_MS_MAX = 15 * 60_000
+
+/**
+ * Installs a folder's packages, unless they already match its lockfile. Several processes may call
+ * this at once. A relative path starts at the repository's root.
+ */
+export function installFolder(path: string): void {
+  const folder = resolve(root, path)
+  const lockfile = readFileSync(join(folder, 'package-lock.json'))
+  const modules = join(folder, 'node_modules')
+  const marker = join(modules, '.installed-lock')
+  const isInstalled = () => existsSync(marker) && readFileSync(marker).equals(lockfile)
+  if (isInstalled()) {
+    return
+  }
+
+  withInstallLock(() => {
+    if (isInstalled()) {
+      return // Another process installed the folder while this one waited.
+    }
+
+    process.stderr.write(`Installing the packages of ${relative(root, folder)} …\n`)
+    npmCi(folder)
+    mkdirSync(modules, { recursive: true })
+    writeFileSync(marker, lockfile)
+  })
+}
+
+/** SQLite offers Node's only file lock that the system releases when its owner is killed. */
+function withInstallLock(install: () => void): void {
+  const path = join(root, 'node_modules', '.install-folder.lock')
+  const lock = new DatabaseSync(path, { timeout: LOCK_WAIT_MS_MAX })
+  try {
+    lock.exec('BEGIN EXCLUSIVE')
+    install()
+  } finally {
+    lock.close()
+  }
+}
+
+function npmCi(folder: string): void {
+  // Vite's build sets NODE_ENV to production, in which npm would skip development dependencies.
+  const command = 'npm ci --include=dev --ignore-scripts --no-audit --loglevel=error'
+  const result = spawnSync(command, { cwd: folder, encoding: 'utf8', shell: true })
+  if (result.status !== 0) {
+    throw new Error(`\`npm ci\` failed in ${folder}:\n${result.error?.message ?? result.stderr}`)
+  }
 }

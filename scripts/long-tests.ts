@@ -3,13 +3,14 @@
 
 import { globSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
+import { pathToFileURL } from 'node:url'
 import type { LongRuns } from '../test/support/long-run.ts'
 import { root } from './paths.ts'
 
 const files = new Map(
   globSync('test/**/long-runs.ts', { cwd: root, exclude: ['**/node_modules'] }).map((path) => [
     basename(dirname(path)),
-    join(root, path),
+    pathToFileURL(join(root, path)).href,
   ]),
 )
 const runsOf = async (feature: string): Promise<LongRuns> => (await import(files.get(feature) ?? '')).runs

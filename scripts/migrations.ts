@@ -3,9 +3,13 @@
 
 import { execFileSync } from 'node:child_process'
 import { globSync, readFileSync, writeFileSync } from 'node:fs'
-import { basename, dirname, relative } from 'node:path'
+import { basename, dirname, posix } from 'node:path'
+import { installFolder } from './install-folder.ts'
+import { withForwardSlashes } from './paths.ts'
 
 const ROOT = 'durable-objects'
+const DRIZZLE_KIT = 'scripts/drizzle/node_modules/drizzle-kit/bin.cjs'
+const BIOME = 'node_modules/@biomejs/biome/bin/biome'
 
 /**
  * A rowid table needs a separate index for its primary key, unless the key is a single integer. Cloudflare bills each write to that index
@@ -25,20 +29,24 @@ function generate(name: string): void {
   const before = files()
   const options = { dialect: 'sqlite', casing: 'snake_case', schema: `${ROOT}/${name}/schema.ts`, out }
   const flags = Object.entries(options).map(([flag, value]) => `--${flag}=${value}`)
-  execFileSync('drizzle-kit', ['generate', ...flags, `--name=${basename(name)}`], { stdio: 'inherit' })
+  execFileSync(process.execPath, [DRIZZLE_KIT, 'generate', ...flags, `--name=${basename(name)}`], {
+    stdio: 'inherit',
+  })
   const steps = files()
   for (const file of steps.slice(before.length))
     writeFileSync(file, withoutRowIds(readFileSync(file, 'utf8')))
   const index = [
     '// Written by `npm run migrations`.\n',
-    `/// <reference path="${relative(out, ROOT)}/sql.d.ts" />`,
+    `/// <reference path="${posix.relative(out, ROOT)}/sql.d.ts" />`,
     ...steps.map((file, step) => `import step${step} from './${basename(file)}'`),
     `\nexport const migrations = { name: '${name}', steps: [${steps.map((_, step) => `step${step}`)}] }`,
   ]
   writeFileSync(`${out}/index.ts`, index.join('\n'))
-  execFileSync('biome', ['check', '--write', out], { stdio: 'inherit' })
+  execFileSync(process.execPath, [BIOME, 'check', '--write', out], { stdio: 'inherit' })
 }
+
+installFolder('scripts/drizzle')
 
 const chosen = process.argv.slice(2)
 for (const name of chosen.length > 0 ? chosen : globSync('**/schema.ts', { cwd: ROOT }).map(dirname))
-  generate(name)
+  generate(withForwardSlashes(name))

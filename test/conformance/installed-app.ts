@@ -60,7 +60,7 @@ function install(tarball: string, folder: string): void {
   ]
   for (const name of names) {
     mkdirSync(dirname(join(modules, name)), { recursive: true })
-    symlinkSync(join(root, 'node_modules', name), join(modules, name))
+    symlinkSync(join(root, 'node_modules', name), join(modules, name), 'junction')
   }
   writeFileSync(join(folder, 'package.json'), JSON.stringify({ type: 'module' }))
 }

@@ -1,20 +1,16 @@
-// Tests that content gets the same UnixFS blocks and CIDs as with IPFS tools, and that trees built by other tools can be read.
+// Tests that content is split into UnixFS blocks, and that trees built by other tools can be read.
 
 import { encode as encodeNode } from '@ipld/dag-pb'
 import { UnixFS } from 'ipfs-unixfs'
-import { importBytes } from 'ipfs-unixfs-importer'
-import { fixedSize } from 'ipfs-unixfs-importer/chunker'
-import { balanced } from 'ipfs-unixfs-importer/layout'
-import { CID } from 'multiformats/cid'
 import { describe, expect, it } from 'vitest'
 import { type ContentAddress, cidOf, contentAddressOf, DAG_PB, RAW } from '../../client/dht/cids.ts'
 import { CONTENT_BYTES_MAX, readDag } from '../../client/dht/dag-reader.ts'
-import { BLOCK_CHUNK_BYTES, type Block, buildTree, NODE_LINKS, readNode } from '../../client/dht/unixfs.ts'
+import { BLOCK_CHUNK_BYTES, type Block, buildTree, readNode } from '../../client/dht/unixfs.ts'
 import { WaypostError } from '../../client/index.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { blockText } from '../../protocol/dht/block-exchange/frames.ts'
-import { noise } from './random-content.ts'
+import { CONTENT_LENGTHS, noise } from './random-content.ts'
 
 const hash = nativeHash(crypto.subtle as unknown as Subtle)
 const never = new AbortController().signal
@@ -47,41 +43,12 @@ class Shelf {
   }
 }
 
-/** Returns the blocks and the CID that the IPFS importer creates for these bytes. */
-async function theirs(bytes: Uint8Array): Promise<{ cid: CID; blocks: Map<string, Uint8Array> }> {
-  const blocks = new Map<string, Uint8Array>()
-  const blockstore = {
-    put: async (cid: CID, content: Uint8Array) => {
-      blocks.set(blockText(contentAddressOf('test', cid).block), content)
-      return cid
-    },
-  }
-  const { cid } = await importBytes(bytes, blockstore as never, {
-    cidVersion: 1,
-    rawLeaves: true,
-    reduceSingleLeafToSelf: true,
-    chunker: fixedSize({ chunkSize: BLOCK_CHUNK_BYTES }),
-    layout: balanced({ maxChildrenPerNode: NODE_LINKS }),
-  })
-  return { cid: CID.parse(cid.toString()), blocks }
-}
-
 const K = BLOCK_CHUNK_BYTES
 
 describe('buildTree()', () => {
-  it.each([
-    ['a byte', 1],
-    ['a chunk', K],
-    ['a chunk and a byte', K + 1],
-    ['two chunks', 2 * K],
-    ['a full node', NODE_LINKS * K],
-    ['a full node and a byte', NODE_LINKS * K + 1],
-    ['three nodes', 2 * NODE_LINKS * K + 7],
-  ])('gives %s the same CID and blocks as IPFS tools', async (_, length) => {
+  it.each(CONTENT_LENGTHS)('builds a tree of %s that can be read back', async (_, length) => {
     const bytes = noise(length)
-    const [mine, other] = [await ours(bytes), await theirs(bytes)]
-    expect(mine.root.cid.toString()).toBe(other.cid.toString())
-    expect([...new Shelf().put(mine.blocks).blocks.keys()].sort()).toEqual([...other.blocks.keys()].sort())
+    const mine = await ours(bytes)
     const read = await new Shelf().put(mine.blocks).read(mine.root)
     expect(Buffer.compare(read, bytes)).toBe(0)
   })

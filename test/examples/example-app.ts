@@ -1,5 +1,4 @@
-// Sets up an example as a standalone application in its own folder. It uses the built package and this repository's tools, so nothing needs
-// to be installed.
+// Sets up an example as a standalone application in its own folder. It uses the built package and this repository's tools.
 
 import { execFile, spawn } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -8,6 +7,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { filesOf } from '../../cli/examples.ts'
 import { writeWorkerConfig } from '../../cli/init.ts'
+import { installFolder } from '../../scripts/install-folder.ts'
 import { root } from '../../scripts/paths.ts'
 import { freePort } from '../support/local-edge.ts'
 
@@ -23,9 +23,15 @@ export class ExampleApp {
     this.write('package.json', JSON.stringify({ name: example, type: 'module' }))
     const modules = join(this.folder, 'node_modules')
     mkdirSync(modules)
-    symlinkSync(root, join(modules, 'waypost'))
+    symlinkSync(root, join(modules, 'waypost'), 'junction')
     for (const name of readdirSync(join(root, 'node_modules')).filter((each) => !each.startsWith('.')))
-      symlinkSync(join(root, 'node_modules', name), join(modules, name))
+      symlinkSync(join(root, 'node_modules', name), join(modules, name), 'junction')
+
+    if ([...files.values()].some((text) => text.includes("from '@tiptap/"))) {
+      installFolder('examples')
+      symlinkSync(join(root, 'examples/node_modules/@tiptap'), join(modules, '@tiptap'), 'junction')
+    }
+
     writeWorkerConfig({ name: example, folder: this.folder }, files.get('worker.ts'))
   }
 

@@ -15,6 +15,7 @@ import { Session } from 'node:inspector/promises'
 import { join, relative } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { buildSync } from 'esbuild'
+import { installFolder } from '../../scripts/install-folder.ts'
 import { dist, root } from '../../scripts/paths.ts'
 import { checkDecoder, type Decoder } from '../support/decoder.ts'
 import type { LongRunOptions, LongRunResult, LongRuns } from '../support/long-run.ts'
@@ -37,12 +38,8 @@ const SAVED_MAX = 12
 
 /** Installs the fuzzer if necessary, and returns the path of its command. */
 function jazzerCommand(): string {
-  const command = join(JAZZER, 'node_modules/@jazzer.js/core/dist/cli.js')
-  if (existsSync(command)) return command
-  const shell = process.platform === 'win32'
-  const { status } = spawnSync('npm', ['ci', '--ignore-scripts'], { cwd: JAZZER, stdio: 'inherit', shell })
-  if (status !== 0) throw new Error(`\`npm ci\` failed in ${JAZZER}`)
-  return command
+  installFolder(JAZZER)
+  return join(JAZZER, 'node_modules/@jazzer.js/core/dist/cli.js')
 }
 
 /** Runs Jazzer.js in `folder`, on a bundle of the feature's decoders, because it cannot instrument TypeScript modules. */

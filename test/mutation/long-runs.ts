@@ -3,6 +3,7 @@
 import { spawnSync } from 'node:child_process'
 import { existsSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join, relative } from 'node:path'
+import { installFolder } from '../../scripts/install-folder.ts'
 import { dist, root } from '../../scripts/paths.ts'
 import type { LongRunResult, LongRuns } from '../support/long-run.ts'
 import { AREAS, type Area, rangesOf } from './areas.ts'
@@ -16,12 +17,8 @@ interface Report {
 
 /** Installs Stryker if necessary, and returns the path of its command. */
 function strykerCommand(): string {
-  const command = join(STRYKER, 'node_modules/@stryker-mutator/core/bin/stryker.js')
-  if (existsSync(command)) return command
-  const shell = process.platform === 'win32'
-  const { status } = spawnSync('npm', ['ci', '--ignore-scripts'], { cwd: STRYKER, stdio: 'inherit', shell })
-  if (status !== 0) throw new Error(`\`npm ci\` failed in ${STRYKER}`)
-  return command
+  installFolder(STRYKER)
+  return join(STRYKER, 'node_modules/@stryker-mutator/core/bin/stryker.js')
 }
 
 function configOf({ mutate, tests, skip = [] }: Area, folder: string) {

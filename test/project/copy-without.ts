@@ -35,7 +35,7 @@ export function copyWithout(features: readonly string[], layers: readonly string
   const copy = mkdtempSync(join(tmpdir(), 'waypost-without-'))
   for (const name of [...layers, 'protocol', 'package.json', 'tsconfig.json', 'wrangler.toml'])
     cpSync(join(root, name), join(copy, name), { recursive: true })
-  symlinkSync(join(root, 'node_modules'), join(copy, 'node_modules'))
+  symlinkSync(join(root, 'node_modules'), join(copy, 'node_modules'), 'junction')
   for (const feature of features.flatMap((each) => withDependents(each)))
     for (const layer of [...layers, 'protocol']) {
       rmSync(join(copy, layer, feature), { recursive: true, force: true })

@@ -104,8 +104,10 @@ function examples(): [name: string, code: string][] {
 
 /** Returns the compiler's complaints about the given files, which may use the global names that `known` declares. */
 function problemsIn(blocks: readonly [name: string, code: string][], known: readonly string[]): string[] {
-  mkdirSync(join(root, 'dist'), { recursive: true })
-  const folder = mkdtempSync(join(root, 'dist', 'docs-'))
+  // The guides import editors, which resolve only below this folder.
+  const parent = join(root, 'test', 'documents', 'editors', 'dist')
+  mkdirSync(parent, { recursive: true })
+  const folder = mkdtempSync(join(parent, 'docs-'))
   try {
     for (const [name, code] of blocks) writeFileSync(join(folder, name), code)
     for (const [index, code] of known.entries()) writeFileSync(join(folder, `known_line_${index}.ts`), code)

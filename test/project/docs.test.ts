@@ -8,7 +8,7 @@ import { IDENTITY_HINTS } from '../../protocol/core/base/identity-errors.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
 import { mapLinks } from '../../scripts/docs/markdown.ts'
 import { assembleSite } from '../../scripts/docs/site.ts'
-import { root } from '../../scripts/paths.ts'
+import { root, withForwardSlashes } from '../../scripts/paths.ts'
 import { SETTINGS } from '../../scripts/wrangler-vars.ts'
 import { withCore } from '../../workers/core/index.ts'
 import * as features from '../../workers/features.ts'
@@ -31,7 +31,7 @@ function pathsNamedIn(path: string): readonly string[] {
 const documents = globSync('**/*.md', {
   cwd: root,
   exclude: (path) => /node_modules|dist|\.wrangler/.test(`${path}`),
-})
+}).map(withForwardSlashes)
 
 describe('documents', () => {
   it('finds the Markdown documents', () => {

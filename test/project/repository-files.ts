@@ -17,7 +17,7 @@ export function trackedFiles(): readonly string[] {
 
 /** Lists the same files without git, for example in the source archive of a release. */
 function filesBelow(): readonly string[] {
-  const ignored = /^(?:\.git|\.wrangler|node_modules|dist|coverage)(?:\/|$)|\.(?:log|tgz)$/
+  const ignored = /(?:^|\/)(?:\.git|\.wrangler|node_modules|dist|coverage)(?:\/|$)|\.(?:log|tgz)$/
   return readdirSync(root, { recursive: true, withFileTypes: true })
     .filter((entry) => entry.isFile())
     .map((entry) => relative(root, join(entry.parentPath, entry.name)).replaceAll('\\', '/'))

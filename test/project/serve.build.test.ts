@@ -71,13 +71,8 @@ async function store(url: string, text: string): Promise<(url: string) => Promis
   }
 }
 
-/** Sends a request from the given loopback address. Linux routes all of 127.0.0.0/8. */
-async function from(
-  localAddress: string,
-  url: string,
-  headers = {},
-): Promise<{ status: number; body: unknown }> {
-  const [response] = await once(get(url, { localAddress, headers, agent: false }), 'response')
+async function getJson(url: string, headers = {}): Promise<{ status: number; body: unknown }> {
+  const [response] = await once(get(url, { headers, agent: false }), 'response')
   return { status: response.statusCode, body: await json(response) }
 }
 
@@ -163,9 +158,9 @@ it('passes the named variables to functions, and drops a refused socket that kee
     EDGE_ORIGINS: 'https://app.example.org',
   }
   await using edge = await serve([], env)
-  const me = await from('127.0.0.3', `${edge.origin}/api/me`, { 'CF-IPCountry': 'XX' })
+  const me = await getJson(`${edge.origin}/api/me`, { 'CF-IPCountry': 'XX' })
   expect(me.body).toMatchObject({ country: null, vars: ['a', 'b', null] })
-  const unproxied = await from('127.0.0.3', `${edge.url}/v1/address`, { Host: 'app.example.org' })
+  const unproxied = await getJson(`${edge.url}/v1/address`, { Host: 'app.example.org' })
   expect(JSON.stringify(unproxied.body)).toContain('--proxy')
 
   const socket = connect(edge.port, '127.0.0.1').on('error', () => {})
@@ -185,38 +180,39 @@ it('passes the named variables to functions, and drops a refused socket that kee
 })
 
 it('limits clients by their real address, and believes forwarding headers only from a declared proxy', async () => {
-  await using edge = await serve(['--proxy', '127.0.0.2,10.0.0.0/8'], { RATE_ADDRESS_PER_SECOND: '1' })
-  const seenAs = async (peer: string, forwarded: string) => {
+  // macOS has only one IPv4 loopback address, so one edge trusts that address and another does not.
+  const env = { RATE_ADDRESS_PER_SECOND: '1' }
+  await using proxied = await serve(['--proxy', '127.0.0.1,10.0.0.0/8'], env)
+  await using direct = await serve(['--proxy', '10.0.0.0/8'], env)
+
+  const seenAs = async (edge: ServedEdge, forwarded: string) => {
     const headers = {
       'X-Forwarded-For': forwarded,
       'X-Forwarded-Proto': 'https',
       'CF-Connecting-IP': '192.0.2.66',
     }
-    const { address, url } = (await from(peer, `${edge.origin}/api/me`, headers)).body as Record<
-      string,
-      string
-    >
+    const { address, url } = (await getJson(`${edge.origin}/api/me`, headers)).body as Record<string, string>
     return `${address} ${url?.split(':')[0]}`
   }
-  expect(await seenAs('127.0.0.3', '192.0.2.1')).toBe('127.0.0.3 http')
-  await expect.poll(() => edge.output).toContain('add --proxy 127.0.0.3')
-  expect(await seenAs('127.0.0.2', '192.0.2.1')).toBe('192.0.2.1 https')
-  expect(await seenAs('127.0.0.2', '192.0.2.66, 192.0.2.1:4711, 10.1.2.3')).toBe('192.0.2.1 https')
-  expect(await seenAs('127.0.0.2', '10.1.2.3, [2001:db8::1]:4711')).toBe('2001:db8::1 https')
+  expect(await seenAs(direct, '192.0.2.1')).toBe('127.0.0.1 http')
+  await expect.poll(() => direct.output).toContain('add --proxy 127.0.0.1')
+  expect(await seenAs(proxied, '192.0.2.1')).toBe('192.0.2.1 https')
+  expect(await seenAs(proxied, '192.0.2.66, 192.0.2.1:4711, 10.1.2.3')).toBe('192.0.2.1 https')
+  expect(await seenAs(proxied, '10.1.2.3, [2001:db8::1]:4711')).toBe('2001:db8::1 https')
 
   /** Returns how many of 40 requests were refused. */
-  const flood = async (peer: string, claimed: (index: number) => string) => {
+  const flood = async (edge: ServedEdge, claimed: (index: number) => string) => {
     const requests = Array.from({ length: 40 }, (_, index) =>
-      from(peer, `${edge.url}/v1/address`, {
+      getJson(`${edge.url}/v1/address`, {
         'X-Forwarded-For': claimed(index),
         'CF-Connecting-IP': `192.0.2.${index}`,
       }),
     )
     return (await Promise.all(requests)).filter(({ status }) => status === 429).length
   }
-  expect(await flood('127.0.0.2', (index) => `198.51.100.${index}`)).toBe(0)
-  expect(await flood('127.0.0.2', (index) => `198.51.100.${index}, 203.0.113.1`)).toBeGreaterThan(0)
-  expect(await flood('127.0.0.3', (index) => `198.51.100.${index}`)).toBeGreaterThan(0)
+  expect(await flood(proxied, (index) => `198.51.100.${index}`)).toBe(0)
+  expect(await flood(proxied, (index) => `198.51.100.${index}, 203.0.113.1`)).toBeGreaterThan(0)
+  expect(await flood(direct, (index) => `198.51.100.${index}`)).toBeGreaterThan(0)
 })
 
 it('restores backups in both directions between itself and the imitation of Cloudflare', async () => {

@@ -5,7 +5,7 @@ import { createServer, type Server } from 'node:http'
 import { type Browser, type BrowserContext, chromium, type Page } from 'playwright-core'
 import { bundlePageClient } from '../../scripts/client-bundle.ts'
 import { findBrowser } from '../../scripts/find-browser.mjs'
-import { root } from '../../scripts/paths.ts'
+import { root, withForwardSlashes } from '../../scripts/paths.ts'
 import { bundled } from './bundles.ts'
 import { cheapNodeIdsBundled } from './cheap-node-ids.ts'
 import type * as Sdk from './page-sdk.ts'
@@ -243,7 +243,7 @@ async function published(): Promise<ReadonlyMap<string, string>> {
 
 /** Returns the script that defines the global `sdk`, which contains the client and each feature's additions. */
 export async function pageSdk(cheapNodeIds = false): Promise<string> {
-  const parts = globSync('test/*/page-sdk.ts', { cwd: root }).sort()
+  const parts = globSync('test/*/page-sdk.ts', { cwd: root }).map(withForwardSlashes).sort()
   const contents = parts.map((path) => `export * from ${JSON.stringify(`./${path}`)}`).join('\n')
   const files = await bundled({
     stdin: { contents, resolveDir: root },

@@ -35,7 +35,11 @@ export function packPackage(): PackedPackage {
   const folder = mkdtempSync(join(tmpdir(), 'waypost-package-'))
   process.once('exit', () => rmSync(folder, { recursive: true, force: true }))
   run('node', 'scripts/build.ts')
-  const answer = JSON.parse(run('npm', 'pack', '--json', '--ignore-scripts', '--pack-destination', folder))
+  // On Windows, npm runs in a shell, which would split a path that contains spaces.
+  const destination = process.platform === 'win32' ? `"${folder}"` : folder
+  const answer = JSON.parse(
+    run('npm', 'pack', '--json', '--ignore-scripts', '--pack-destination', destination),
+  )
   // npm 12 returns an object keyed by package name, whereas npm 11 returns an array.
   const [pack] = Object.values(answer) as { filename: string; files: { path: string }[] }[]
   if (pack === undefined) throw new Error('npm pack did not report any package')

@@ -3,7 +3,7 @@
 import type { CompatApp } from '../../support/compat/pages.ts'
 import type { CompatWire } from '../../support/compat/wire.ts'
 
-export const PEER_SERVER = 'bench/peerjs/server.ts'
+export const PEER_SERVER = 'bench/competitors/peerjs-server.ts'
 
 const candidate = (dst: string, text: string) =>
   JSON.stringify({ type: 'CANDIDATE', dst, payload: { connectionId: 'c', candidate: text } })

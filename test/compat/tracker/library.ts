@@ -1,13 +1,10 @@
 // Describes the WebTorrent tracker for the shared tests and the benchmark: its frames, its test applications, and its original server.
 
-import { execSync } from 'node:child_process'
-import { existsSync } from 'node:fs'
-import { join } from 'node:path'
-import { root } from '../../../scripts/paths.ts'
 import type { CompatApp } from '../../support/compat/pages.ts'
 import type { CompatWire } from '../../support/compat/wire.ts'
 
-export const TRACKER_SERVER = 'test/compat/tracker/webtorrent/server.mjs'
+export const WEBTORRENT_FOLDER = 'test/compat/tracker/webtorrent'
+export const TRACKER_SERVER = `${WEBTORRENT_FOLDER}/server.mjs`
 
 const id = (name: string) => name.padEnd(20, '-')
 const announce = (client: string, group: string, more = {}) => ({
@@ -57,11 +54,4 @@ export const webtorrent: CompatApp = {
   module: 'test/compat/tracker/webtorrent/app.mjs',
   edge,
   isBroadcast: true,
-}
-
-export function installWebtorrent(): void {
-  const cwd = join(root, 'test', 'compat', 'tracker', 'webtorrent')
-  // Vite's build sets NODE_ENV to production in this process, and npm would then skip these packages without `--include`.
-  if (!existsSync(join(cwd, 'node_modules')))
-    execSync('npm ci --include=dev --ignore-scripts --no-audit --no-fund', { cwd })
 }

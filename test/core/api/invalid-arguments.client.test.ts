@@ -73,7 +73,7 @@ describe('connect', () => {
 
 describe('the methods of identitiesIn()', () => {
   // This folder cannot be created, so any error that names an argument must come from validation.
-  const kept = identitiesIn('/dev/null/nowhere')
+  const kept = identitiesIn(`${import.meta.filename}/nowhere`)
 
   it.each<[string, () => Promise<unknown>, new () => Error, RegExp]>([
     ['an empty name', () => kept.forget(''), RangeError, /forget: name/],

@@ -26,6 +26,7 @@ import {
   MAIL_PREKEY_MS,
   MAIL_SIGNED_RETAINED_MAX,
 } from '../../../protocol/mail/limits.ts'
+import { repositoryPath } from '../../../scripts/paths.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { flipped, patched } from '../../core/session/handshake/peer-pair.ts'
 import { Correspondent, DAY, HOUR, NOW } from './correspondents.ts'
@@ -213,7 +214,7 @@ describe('a malicious edge', () => {
         visit(join(dirname(path), from as string))
     }
     visit(join(import.meta.dirname, '../../../protocol/mail/crypto/prekey-publication.ts'))
-    const names = new Set([...seen].map((path) => `protocol/${path.split('/protocol/').at(-1)}`))
+    const names = new Set([...seen].map(repositoryPath))
     expect(names).toEqual(
       new Set([
         'protocol/core/crypto/contexts.ts',

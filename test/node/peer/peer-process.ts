@@ -30,7 +30,7 @@ export class PeerProcess {
         '--expose-gc',
         ...(env.CLOCK_JUMPS ? NO_COMPILERS : []),
         '--import',
-        join(import.meta.dirname, 'probe.ts'),
+        new URL('probe.ts', import.meta.url).href,
       ],
       env: { ...process.env, ...env },
       silent: true,

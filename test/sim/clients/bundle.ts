@@ -9,7 +9,7 @@ import { readFileSync } from 'node:fs'
 import { relative } from 'node:path'
 import { compileFunction } from 'node:vm'
 import { build, type Plugin } from 'esbuild'
-import { root } from '../../../scripts/paths.ts'
+import { root, withForwardSlashes } from '../../../scripts/paths.ts'
 import type { KeySizes } from '../cheap-suite.ts'
 
 /** Matches a top-level `let`, or a top-level `const` that holds a mutable collection or a lazy loader. The declaration must fit on one line. */
@@ -47,7 +47,7 @@ export const KEY_SIZES: KeySizes = {
 
 function sourceOf(path: string, sizes: KeySizes): string {
   const source = readFileSync(path, 'utf8')
-  if (!path.endsWith('/crypto/suite.ts')) return source
+  if (!withForwardSlashes(path).endsWith('/crypto/suite.ts')) return source
   return `${source}\nObject.assign(SIZES, ${JSON.stringify(sizes)})`
 }
 

@@ -3,6 +3,7 @@
 
 import { globSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
 import { root } from '../../../scripts/paths.ts'
 import type { LongRun } from '../../support/long-run.ts'
 import { loadProduct } from './bundle.ts'
@@ -31,7 +32,9 @@ let loading: Promise<readonly [Product, readonly SimulatedFeature[]]> | undefine
 async function load(): Promise<readonly [Product, readonly SimulatedFeature[]]> {
   const paths = globSync('test/*/client-simulation.ts', { cwd: root }).sort()
   const features = await Promise.all(
-    paths.map(async (path): Promise<SimulatedFeature> => (await import(join(root, path))).feature),
+    paths.map(
+      async (path): Promise<SimulatedFeature> => (await import(pathToFileURL(join(root, path)).href)).feature,
+    ),
   )
   const entry = [CORE_ENTRY, ...features.map((feature) => feature.entry)].join('\n')
   return [(await loadProduct(entry, PLATFORM)) as Product, features]

@@ -6,8 +6,8 @@ import Collaboration from '@tiptap/extension-collaboration'
 import Caret from '@tiptap/extension-collaboration-caret'
 import StarterKit from '@tiptap/starter-kit'
 import { yCollab } from 'y-codemirror.next'
-import { openDocument } from '../../client/documents/index.ts'
-import { connect } from '../../client/index.ts'
+import { openDocument } from '../../../client/documents/index.ts'
+import { connect } from '../../../client/index.ts'
 
 /** Returns a function that reports what the two editors show. */
 export async function open(edge: string, name: string) {

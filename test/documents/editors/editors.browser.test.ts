@@ -4,11 +4,11 @@
 
 import type { Page } from 'playwright-core'
 import { expect, it, onTestFinished } from 'vitest'
-import { TestBrowser } from '../support/browser.ts'
-import { FlakyProxy } from '../support/flaky-proxy.ts'
-import { LocalEdge } from '../support/local-edge.ts'
-import { pageScript } from '../support/page-script.ts'
-import type { open } from './editors-page.ts'
+import { TestBrowser } from '../../support/browser.ts'
+import { FlakyProxy } from '../../support/flaky-proxy.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+import { pageScript } from '../../support/page-script.ts'
+import type { open } from './page.ts'
 
 type Screen = ReturnType<Awaited<ReturnType<typeof open>>>
 
@@ -26,7 +26,7 @@ class Tab {
   }
 
   async load(): Promise<this> {
-    const script = await pageScript('app', "export * from './test/documents/editors-page.ts'")
+    const script = await pageScript('app', "export * from './test/documents/editors/page.ts'")
     await this.page.evaluate(
       `${script};app.open('${this.line.url}', '${this.name}').then((f) => { look = f })`,
     )
