@@ -34,3 +34,20 @@ jobs:
         with:
           name: test-report
           path: dist/test-report.json
+
+  start-and-pack:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-latest, windows-latest]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 24
+      - run: .ci/start-and-pack
+        shell: bash
