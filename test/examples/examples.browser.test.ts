@@ -28,6 +28,7 @@ beforeAll(async () => {
       alias: [
         { find: /^waypost\/react$/, replacement: join(root, 'client/react.ts') },
         { find: /^waypost\/documents$/, replacement: join(root, 'client/documents/index.ts') },
+        { find: /^waypost\/users$/, replacement: join(root, 'client/users/api.ts') },
         { find: /^waypost$/, replacement: join(root, 'client/index.ts') },
       ],
     },
