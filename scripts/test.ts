@@ -3,11 +3,11 @@
 
 import { spawnSync } from 'node:child_process'
 import { mkdirSync, writeFileSync } from 'node:fs'
-import { join, relative, resolve } from 'node:path'
+import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { FILES_WITH_CHROMIUM, SUITES } from '../test/suites.ts'
 import { REQUIREMENTS } from '../test/support/requirements.ts'
-import { dist, root } from './paths.ts'
+import { dist, repositoryPath, root } from './paths.ts'
 import { formatDuration, Progress } from './test/progress.ts'
 import {
   countTests,
@@ -56,7 +56,7 @@ function selectFiles(): readonly string[] {
 }
 
 function findTestsAt(path: string): string[] {
-  const wanted = relative(root, resolve(root, path)).replaceAll('\\', '/')
+  const wanted = repositoryPath(resolve(root, path))
   const files = SUITES.all.filter((file) => file === wanted || file.startsWith(`${wanted}/`))
   return files.length > 0 ? files : refuse(`There are no tests at ${path}.`)
 }

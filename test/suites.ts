@@ -8,7 +8,8 @@
 // more, so those are listed here by what they catch. Patterns leave out `test/` and `.test.ts`.
 
 import { globSync } from 'node:fs'
-import { join, posix } from 'node:path'
+import { root, withForwardSlashes } from '../scripts/paths.ts'
+import { posix } from 'node:path'
 
 const WITH_REAL_PARTS = ['**/*.{browser,build,client,edge,faults,recipes}']
 
@@ -108,12 +109,7 @@ const WITH_CHROMIUM = [
   'recipes/pages.recipes',
 ]
 
-const all = globSync('test/**/*.test.ts', {
-  cwd: join(import.meta.dirname, '..'),
-  exclude: ['**/node_modules'],
-})
-  .map((path) => path.replaceAll('\\', '/'))
-  .sort()
+const all = globSync('test/**/*.test.ts', { cwd: root, exclude: ['**/node_modules'] }).map(withForwardSlashes).sort()
 
 /** Throws if a pattern matches nothing, so that a renamed file cannot drop out unnoticed. */
 function findFiles(patterns: readonly string[]): ReadonlySet<string> {

@@ -1,9 +1,8 @@
 // A Vitest reporter that sends each file's result to the parent process (see run-vitest.ts).
 
-import { relative } from 'node:path'
 import type { SerializedError, UserConsoleLog } from 'vitest'
 import type { Reporter, TestCase, TestModule, TestSuite, Vitest } from 'vitest/node'
-import { root } from '../paths.ts'
+import { repositoryPath } from '../paths.ts'
 import { EMPTY_RESULT, type Failure, type FileResult } from './results.ts'
 
 /** Only the end of a file's output is printed. The log has the rest. */
@@ -35,7 +34,7 @@ export default class ParentReporter implements Reporter {
     this.#outputs.delete(module.moduleId)
 
     await send({
-      file: fromRoot(module.moduleId),
+      file: repositoryPath(module.moduleId),
       durationMs: Math.round(duration + collectDuration + setupDuration),
       passed: [...module.children.allTests('passed')].length,
       failures,
@@ -47,7 +46,7 @@ export default class ParentReporter implements Reporter {
   async onTestRunEnd(_: readonly TestModule[], unhandled: readonly SerializedError[]): Promise<void> {
     for (const error of unhandled) {
       const path = error.VITEST_TEST_PATH
-      const file = typeof path === 'string' ? fromRoot(path) : undefined
+      const file = typeof path === 'string' ? repositoryPath(path) : undefined
       await send({ ...EMPTY_RESULT, file, failures: [toFailure('an unhandled error', [error])] })
     }
   }
@@ -81,10 +80,6 @@ function describeError({ name, message, diff, stack = '', cause }: SerializedErr
   const causedBy = cause?.message && `Caused by ${describeError(cause)}`
 
   return [`${name}: ${message}`, diff, ...frames, causedBy].filter(Boolean).join('\n')
-}
-
-function fromRoot(path: string): string {
-  return relative(root, path).replaceAll('\\', '/')
 }
 
 function send(result: FileResult): Promise<void> {

@@ -26,7 +26,6 @@ afterAll(async () => {
 })
 
 it('lets five pages ban a sixth, and the edge still enforces the ban after a restart', {
-  tags: ['slow'],
   timeout: 180_000,
 }, async () => {
   const first = await browser.page()
@@ -89,7 +88,6 @@ it('lets five pages ban a sixth, and the edge still enforces the ban after a res
 })
 
 it('decides over direct links while the edge is down, and uploads the decision even after all members reload', {
-  tags: ['slow'],
   timeout: 180_000,
 }, async () => {
   const first = await browser.page()

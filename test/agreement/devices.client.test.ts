@@ -101,9 +101,7 @@ it('lets a replacement device vote only after the other members have decided so'
   expect([...votes]).toEqual([2])
 })
 
-it('gives the vote of an absent member to the device that generated its identity, and not to a restored backup', {
-  tags: ['slow'],
-}, async () => {
+it('gives the vote of an absent member to the device that generated its identity, and not to a restored backup', async () => {
   const [name, original, copy] = [newRoom(), newDirectory(), newDirectory()]
   const [ada, bob] = [
     await openClient(edge.url),

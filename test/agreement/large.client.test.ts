@@ -22,7 +22,6 @@ function failAtPrecommit(client: Waypost): void {
 }
 
 it('reaches a decision among 66 members, even if an approving member crashes after its first vote and the edge is killed', {
-  tags: ['slow'],
   timeout: 300_000,
 }, async () => {
   const edge = await LocalEdge.start({ vars: { AGREEMENT_ROOMS: 'hall' } })

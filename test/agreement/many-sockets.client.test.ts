@@ -22,7 +22,6 @@ const SOCKETS = 400
 const SLOWLY = { timeout: 60_000 }
 
 it('sends a certificate of 352 kB to 400 sockets without closing any of them', {
-  tags: ['slow'],
   timeout: 180_000,
 }, async () => {
   const edge = await LocalEdge.start({ vars: { AGREEMENT_ROOMS: 'hall' } })

@@ -32,7 +32,6 @@ async function fourMembers(options: AgreementOptions = {}) {
 }
 
 it('lets the edge choose the members of a network-wide agreement, and lets those members make decisions', {
-  tags: ['slow'],
   timeout: 120_000,
 }, async () => {
   const { open, first, ada, bob } = await fourMembers()
@@ -49,7 +48,6 @@ it('lets the edge choose the members of a network-wide agreement, and lets those
 })
 
 it('sends a new peer a checkpoint with the newest decision for each key, which is enough for the peer to vote and to reload', {
-  tags: ['slow'],
   timeout: 120_000,
 }, async () => {
   const { network, open, ada } = await fourMembers()

@@ -40,9 +40,7 @@ it.each([
   },
 )
 
-it('shares one agreement among all peers that know the password, and hides a banned peer from them', {
-  tags: ['slow'],
-}, async () => {
+it('shares one agreement among all peers that know the password, and hides a banned peer from them', async () => {
   const name = newRoom()
   const enter = async () => (await openClient(edge.url)).join(name, { password })
   const [ada, bob, troll] = [await enter(), await enter(), await enter()]

@@ -115,9 +115,7 @@ it('accepts only the randomly selected signers when there are more than 100 memb
   )
 })
 
-it('accepts a certificate with 267 precommits from 400 members, and rejects one with fewer', {
-  tags: ['slow'],
-}, async () => {
+it('accepts a certificate with 267 precommits from 400 members, and rejects one with fewer', async () => {
   const large = await realFounding(Array.from({ length: 400 }, (_, at) => `peer ${at}`))
   const ledger = new Ledger(large)
   const decided = await realVertex(large.id, { ...vertex, proposer: 'peer 0' })

@@ -21,16 +21,14 @@ afterAll(async () => {
 
 const joining = () => ({ edge: edge.url, room: newRoom() })
 
-it('trains a model across pages while one is killed and another joins late', { tags: ['slow'] }, async () => {
+it('trains a model across pages while one is killed and another joins late', async () => {
   const result = await trainTogether(browser, joining(), 3, false)
   expect(result.distinctModels).toBe(1)
   expect(Math.min(...result.lastAccuracies)).toBeGreaterThan(0.95)
   expect(result.lateFromRound).toBeGreaterThan(5)
 })
 
-it('runs one job from one task file on a page and a Node peer, whichever of them starts it', {
-  tags: ['slow'],
-}, async () => {
+it('runs one job from one task file on a page and a Node peer, whichever of them starts it', async () => {
   const where = joining()
   const page = await browser.page()
   await openComputeIn(page, where)
@@ -70,18 +68,14 @@ it('keeps a page responsive while it trains alone', async () => {
   expect(hasRunTimer).toBe(true)
 })
 
-it('returns correct results although one page cheats, another is killed, and the page that runs the job is reloaded', {
-  tags: ['slow'],
-}, async () => {
+it('returns correct results although one page cheats, another is killed, and the page that runs the job is reloaded', async () => {
   const result = await mapTogether(browser, joining(), 3, 80)
   expect(result).toMatchObject({ right: 80, shownAtEnd: 1, liarCaught: true, othersAccused: 0 })
   expect(result.shownAfterReload).toBeGreaterThanOrEqual(result.shownBeforeReload)
   expect(result.computedAfterReload).toBeLessThanOrEqual(40)
 })
 
-it("distributes tasks from a page without a worker, and frees the peer's worker when a call is aborted", {
-  tags: ['slow'],
-}, async () => {
+it("distributes tasks from a page without a worker, and frees the peer's worker when a call is aborted", async () => {
   const where = joining()
   const owner = await browser.page()
   const helper = await browser.tabBeside(owner)

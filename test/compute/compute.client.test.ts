@@ -26,9 +26,7 @@ async function group(size: number) {
   return { name, clients, rooms, all: all as [Compute, Compute, ...Compute[]] }
 }
 
-it('computes the exact mean among peers whose vectors have the same length, even if one peer closes right after its result', {
-  tags: ['slow'],
-}, async () => {
+it('computes the exact mean among peers whose vectors have the same length, even if one peer closes right after its result', async () => {
   const { all } = await group(3)
   const vectors = [[1, 10], [2, 30], [7]]
   const means = all.map(async (compute, i) => {
@@ -47,9 +45,7 @@ it("returns the caller's vector when it has no peers, and rejects once the room 
   expect(await codeOf(all[0].average([1]))).toBe('closed')
 })
 
-it('runs tasks in worker threads, replaces a thread that exits or is stopped, and ends all threads with the client', {
-  tags: ['slow'],
-}, async () => {
+it('runs tasks in worker threads, replaces a thread that exits or is stopped, and ends all threads with the client', async () => {
   const { clients, rooms } = await openRoom(edge.url, [{}, {}])
   const threads: Worker[] = []
   const worker = () => {
@@ -145,7 +141,7 @@ it('replicates a checkpoint to three other peers before save resolves', async ()
   expect(await (await openDht(clients[0]!)).providers(cid)).toHaveLength(4)
 })
 
-it('deletes the oldest checkpoint when local storage is full', { tags: ['slow'] }, async () => {
+it('deletes the oldest checkpoint when local storage is full', async () => {
   const [compute] = (await group(1)).all
   const cids: string[] = []
   for (let i = 0; i < 4; i++) cids.push(await compute.save(new Float32Array(4_000_000).fill(i)))

@@ -1,6 +1,7 @@
 // Tests compute's frames, its compression of values, and its vector arithmetic.
 
 import fc from 'fast-check'
+import { cases } from '../support/cases.ts'
 import { expect, it } from 'vitest'
 import { readFrames, writeFrame } from '../../client/compute/peers.ts'
 import { decodeValues, encodeValues } from '../../protocol/compute/averaging/compression.ts'
@@ -25,7 +26,7 @@ it('splits a vector into decoded values and a residual that add up to the origin
     const tolerance = Math.max(...vector.map(Math.abs)) / 1e5 + 1e-37
     return vector.every((value, i) => Math.abs(decoded[i]! + error[i]! - value) <= tolerance)
   })
-  fc.assert(property, { numRuns: 30 })
+  fc.assert(property, { numRuns: cases(30) })
 })
 
 it('keeps the largest values with `top` compression, however far apart their positions are', () => {

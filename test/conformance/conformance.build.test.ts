@@ -1,7 +1,5 @@
 // The conformance suite: the packed package in Chromium, Firefox, WebKit, Node, Bun and Deno. In each block, Ada runs on the platform under
 // test and Bob on one with a different JavaScript engine, and they use every entry point with each other. README.md says what that covers.
-//
-// @module-tag slow
 
 import { afterAll, afterEach, beforeAll, describe, expect, inject, it, onTestFinished } from 'vitest'
 import { needs } from '../support/requirements.ts'

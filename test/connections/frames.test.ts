@@ -1,6 +1,7 @@
 // The wire format of connection frames, redundant datagrams, and the validation in `configure()`.
 
 import fc from 'fast-check'
+import { cases } from '../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { changedSettings } from '../../client/connections/connections.ts'
 import { encodeFrame, type Frame, keyOf, tryDecodeFrame } from '../../protocol/connections/frames.ts'
@@ -47,7 +48,7 @@ describe('the connection frame codec', () => {
         const frame = tryDecodeFrame(given)
         if (frame !== undefined) expect(encodeFrame(frame)).toEqual(given)
       }),
-      { numRuns: 2_000 },
+      { numRuns: cases(2_000) },
     )
   })
 })

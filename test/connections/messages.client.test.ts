@@ -41,7 +41,7 @@ it.each(['uploadKbps', 'peerUploadKbps'])(
   },
 )
 
-it('limits the messages that the edge forwards to a large room', { tags: ['slow'] }, async () => {
+it('limits the messages that the edge forwards to a large room', async () => {
   const { to, data, received } = await limited({ uploadKbps: 1_600 }, 12)
   await data.send(['warm'])
   await expect.poll(() => received).toEqual(['warm'])

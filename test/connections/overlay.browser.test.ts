@@ -5,7 +5,6 @@ import { TestBrowser } from '../support/browser.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { OverlayPage } from './overlay-page.ts'
 
-const SLOW = { tags: ['slow'] }
 
 let edge: LocalEdge
 let browser: TestBrowser
@@ -19,9 +18,7 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-it('three browsers in an overlay link to each other, exchange messages, and close idle links after one leaves', {
-  tags: ['slow'],
-}, async () => {
+it('three browsers in an overlay link to each other, exchange messages, and close idle links after one leaves', async () => {
   const joining = { edge: edge.url, home: 'three', size: 3, settings: { idleMs: 200 } }
   const open = () => OverlayPage.open(browser, joining)
   const [alice, bob, carol] = await Promise.all([open(), open(), open()])
@@ -60,9 +57,7 @@ async function chain(name: string): Promise<readonly [OverlayPage, OverlayPage, 
   return [alice, bob, carol]
 }
 
-it('without the edge, two browsers connect directly through a shared neighbour', {
-  tags: ['slow'],
-}, async () => {
+it('without the edge, two browsers connect directly through a shared neighbour', async () => {
   const [alice, bob, carol] = await chain('direct')
   await edge.kill()
   await alice.hasNeighbours(bob, carol)
@@ -74,7 +69,7 @@ it('without the edge, two browsers connect directly through a shared neighbour',
   await carol.logs(`hello from ${alice.id}`)
 })
 
-it('a shared neighbour relays messages when there is neither an edge nor a direct path', SLOW, async () => {
+it('a shared neighbour relays messages when there is neither an edge nor a direct path', async () => {
   await edge.up()
   const [alice, bob, carol] = await chain('circuit')
   await alice.page.evaluate(() => {
@@ -95,7 +90,6 @@ it('a shared neighbour relays messages when there is neither an edge nor a direc
 
 it(
   'an overlay rate-limits a neighbour that floods it, and suspects and then removes a neighbour that has crashed',
-  SLOW,
   async () => {
     await edge.kill()
     await edge.up()

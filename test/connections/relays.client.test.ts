@@ -55,7 +55,6 @@ function tamper(relay: Waypost, change: (record: Uint8Array) => readonly Uint8Ar
 }
 
 it('members without a direct path talk through a third one while the edge is down, even if it is hostile', {
-  tags: ['slow'],
   timeout: 180_000,
 }, async () => {
   const edge = await startEdge()
@@ -108,7 +107,6 @@ it('members without a direct path talk through a third one while the edge is dow
 })
 
 it('carries a large file through an honest relay at its rate, so that it drops nothing', {
-  tags: ['slow'],
   timeout: 180_000,
 }, async () => {
   const edge = await startEdge()
@@ -124,9 +122,7 @@ it('carries a large file through an honest relay at its rate, so that it drops n
   expect(reportOf(relay.waypost).drops['over-window']).toBeUndefined()
 })
 
-it("relays between a user's two devices on a closed edge, and bounds what it holds for a receiver", {
-  tags: ['slow'],
-}, async () => {
+it("relays between a user's two devices on a closed edge, and bounds what it holds for a receiver", async () => {
   const edge = await startEdge({ ...CLOSED, ACCESS_LEASE_MS: 60_000 })
   const identity = { name: 'ada', secret: () => secretOf('ada') }
   const device = (number: number) => ({
@@ -211,7 +207,7 @@ it('says why it could not measure the bandwidth of an edge', async () => {
   expect(String(ranked?.error)).toContain('/openapi.json answered with status 503')
 })
 
-it('ranks edges by what it measures, and puts a dead one last', { tags: ['slow'] }, async () => {
+it('ranks edges by what it measures, and puts a dead one last', async () => {
   const edge = await startEdge()
   const far = await FlakyProxy.before(edge.port)
   onTestFinished(() => far.close())

@@ -1,6 +1,7 @@
 // Tests the DAG and the network state with real clients, real signatures and an edge in workerd.
 
 import { mkdtempSync, rmSync } from 'node:fs'
+import { agree, type Four, openAll, orderOf, SEATS } from './seats.ts'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
@@ -8,7 +9,6 @@ import { agreementAccessOf } from '../../client/agreement/access.ts'
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
 import { Member } from '../../client/agreement/member.ts'
 import { hostOf } from '../../client/core/index.ts'
-import type { Dag, DagOptions } from '../../client/dag/api.ts'
 import { openDag, openNetworkState, verifyVertex } from '../../client/dag/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { signVertex } from '../../protocol/agreement/crypto/signatures.ts'
@@ -17,15 +17,11 @@ import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { encode } from '../../protocol/core/base/codec.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { CONTENT, MESSAGE, scopeOf } from '../../protocol/dag/crypto/wire.ts'
-import { codeOf, newRoom, openClient, openRoom } from '../support/clients.ts'
+import { codeOf, newRoom, openClient, } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { CLOSED } from '../support/tokens.ts'
 import { newUser, openUser } from '../support/users.ts'
 
-const slow = { tags: ['slow'] }
-/** For tests that sign and verify thousands of vertices, which takes minutes on a loaded machine. */
-const heavy = { ...slow, timeout: 400_000 }
-type Four<Item> = [Item, Item, Item, Item]
 
 let edge: LocalEdge
 beforeAll(async () => {
@@ -33,24 +29,8 @@ beforeAll(async () => {
 })
 afterAll(() => edge.stop())
 
-const SEATS: DagOptions<string, string> = {
-  validate: ({ value }) => /^\d+[A-F]$/.test(value),
-  apply: ({ author, value }, data) => !data.has(value) && Boolean(data.set(value, author)),
-}
-
-async function agree(count: number, url = edge.url) {
-  const { name, clients, rooms } = await openRoom(url, Array(count).fill({}))
-  const members = clients.map(({ id }) => id)
-  const agreements = await Promise.all(rooms.map((room) => openAgreement(room, { members })))
-  return { name, clients: clients as Four<Waypost>, agreements: agreements as Four<Agreement> }
-}
-
-const openAll = (agreements: readonly Agreement[]) =>
-  Promise.all(agreements.map((each) => openDag(each, 'seats', SEATS))) as Promise<Four<Dag<string, string>>>
-const orderOf = (dag: Pick<Dag, 'history'>) => dag.history().map(({ id }) => id)
-
 it('settles a conflict in the same way for all members, with proofs that verify offline', async () => {
-  const { clients, agreements } = await agree(3)
+  const { clients, agreements } = await agree(3, edge.url)
   const decisions: unknown[] = []
   agreements[0].on('decision', (decision) => decisions.push(decision))
   const dags = await openAll(agreements)
@@ -80,56 +60,15 @@ it('settles a conflict in the same way for all members, with proofs that verify 
     )
 })
 
-it(
-  'exchanges 1,000 vertices without a quorum, and then finalises them with one decision',
-  heavy,
-  async () => {
-    const { name, clients, agreements } = await agree(4)
-    await Promise.all([agreements[2].close(), agreements[3].close(), clients[3].close()])
-    const roomOfThird = await clients[2].join(name)
-    // The proposals wait for longer than the test, so only the member that arrives last makes one.
-    const dags = await Promise.all(
-      agreements.slice(0, 2).map((each) => openDag(each, 'seats', { ...SEATS, batchMs: 3_600_000 })),
-    )
-    const startMs = performance.now()
-    const appends = Array.from({ length: 1_000 }, (_, at) =>
-      dags[at % 2]?.append(`${at}A`, { timeoutMs: 390_000 }),
-    )
-    for (const dag of dags) await expect.poll(() => dag.pending, { timeout: 300_000 }).toBe(1_000)
-    const exchangedMs = performance.now()
-    const third = await openDag(await openAgreement(roomOfThird), 'seats', SEATS)
-    await expect.poll(() => third.pending + third.data.size, { timeout: 300_000 }).toBe(1_000)
-    const heldMs = performance.now()
-    const finals = await Promise.all(appends)
-    console.log(`decided ${Math.round(performance.now() - heldMs)} ms after a quorum held them`)
-    console.log(
-      `exchanged in ${Math.round(exchangedMs - startMs)} ms; proof of ${finals[0]?.proof.length} bytes`,
-    )
-    expect(new Set(finals.map((vertex) => vertex?.checkpoint))).toEqual(new Set([1]))
-    await expect.poll(() => third.data.size).toBe(1_000)
-  },
-)
-
-it('keeps up with a burst of 1,000 vertices from four members, with default settings', heavy, async () => {
-  const dags = await openAll((await agree(4)).agreements)
-  const startMs = performance.now()
-  await Promise.all(
-    Array.from({ length: 1_000 }, (_, at) => dags[at % 4]?.append(`${at}A`, { timeoutMs: 390_000 })),
-  )
-  console.log(`final after ${Math.round(performance.now() - startMs)} ms and ${dags[0].checkpoint} decisions`)
-  for (const dag of dags) await expect.poll(() => dag.data.size).toBe(1_000)
-  for (const dag of dags) expect(orderOf(dag)).toEqual(orderOf(dags[0]))
-})
-
-it('bounds the pending vertices of a member', slow, async () => {
-  const { agreements } = await agree(1)
+it('bounds the pending vertices of a member', async () => {
+  const { agreements } = await agree(1, edge.url)
   const dag = await openDag(agreements[0], 'log', { batchMs: 3_600_000 })
   const append = () => dag.append(new Uint8Array(15_000), { timeoutMs: 390_000 })
   expect(await codeOf(Promise.all(Array.from({ length: 420 }, append)))).toBe('queue-full')
   expect(dag.pending).toBe(411)
 })
 
-it('restores its data after a restart, and lets a late member skip the pruned history', slow, async () => {
+it('restores its data after a restart, and lets a late member skip the pruned history', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'waypost-dag-'))
   onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
   const name = newRoom()
@@ -157,8 +96,8 @@ it('restores its data after a restart, and lets a late member skip the pruned hi
   expect(await codeOf(other.append('1A'))).toBe('declined')
 })
 
-it('ignores the forged and invalid vertices of a member, and its proposals of junk', slow, async () => {
-  const { clients, agreements } = await agree(4)
+it('ignores the forged and invalid vertices of a member, and its proposals of junk', async () => {
+  const { clients, agreements } = await agree(4, edge.url)
   const dags = await openAll(agreements.slice(0, 3))
   const host = hostOf(clients[3], 'dag')
   const scope = scopeOf(agreements[3].id, 'seats')
@@ -189,8 +128,8 @@ it('ignores the forged and invalid vertices of a member, and its proposals of ju
   expect(isDecided).toBe(false)
 })
 
-it('stores a batch once, however often a member proposes it', slow, async () => {
-  const { clients, agreements } = await agree(4)
+it('stores a batch once, however often a member proposes it', async () => {
+  const { clients, agreements } = await agree(4, edge.url)
   // Only two members open the DAG, so nothing is decided. The first in the order of ids has the first turn.
   const first = clients.findIndex(({ id }) => clients.every((other) => id <= other.id))
   const [evil, voter] = [first, (first + 1) % 4].map((at) => agreements[at]) as Four<Agreement>
@@ -212,15 +151,15 @@ it('stores a batch once, however often a member proposes it', slow, async () => 
   expect(commit).toHaveBeenCalledTimes(1)
 })
 
-it('closes the DAG of a member whose `apply` computes other data', slow, async () => {
-  const { agreements } = await agree(4)
+it('closes the DAG of a member whose `apply` computes other data', async () => {
+  const { agreements } = await agree(4, edge.url)
   const [honest] = await openAll(agreements.slice(0, 3))
   const odd = await openDag(agreements[3], 'seats', { apply: () => false })
   await honest.append('1A')
   await expect.poll(() => [odd.state, odd.error?.code]).toEqual(['closed', 'checkpoint-mismatch'])
 })
 
-it('lets both devices of a user append on a closed edge', slow, async () => {
+it('lets both devices of a user append on a closed edge', async () => {
   const closed = await LocalEdge.start({ vars: { ...CLOSED, AGREEMENT_ROOMS: '*' } })
   onTestFinished(() => closed.stop())
   const [name, ada, bob] = [newRoom(), newUser('ada'), newUser('bob')]
@@ -241,8 +180,8 @@ it('lets both devices of a user append on a closed edge', slow, async () => {
   for (const dag of dags) await expect.poll(() => orderOf(dag)).toEqual(orderOf(dags[1]))
 })
 
-it('records nodes that join and leave, and links that are established and fail', slow, async () => {
-  const { clients, agreements } = await agree(7)
+it('records nodes that join and leave, and links that are established and fail', async () => {
+  const { clients, agreements } = await agree(7, edge.url)
   const states = await Promise.all(
     agreements.map((each) => openNetworkState(each, { capabilities: ['relay'] })),
   )

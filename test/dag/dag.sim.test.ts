@@ -149,7 +149,6 @@ it('proposes again when a new member cannot vote for the open proposals', () => 
 
 it.each(['unrelated vertices', 'a chain'])(
   'bounds a flood of %s, and makes progress although each member holds a different one',
-  { tags: ['slow'] },
   (shape) => {
     const { world, evil, give } = four()
     for (const device of world.devices) {

@@ -1,8 +1,6 @@
 // Tests the dashboard's first page in real browsers against a real edge. Two tabs must find each other and chat, and the page must work on
 // a phone, by keyboard, and in both colour schemes.
 
-// @module-tag slow
-
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { TestBrowser } from '../support/browser.ts'
 import type { LocalEdge } from '../support/local-edge.ts'

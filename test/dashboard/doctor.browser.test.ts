@@ -1,8 +1,6 @@
 // Tests the doctor page in a real browser against a real edge. The tests block UDP, WebRTC or WebSockets and read the findings. The STUN
 // servers are real, but report addresses that simulate the kind of NAT that each test needs.
 
-// @module-tag slow
-
 import type { Page } from 'playwright-core'
 import { needs, REQUIREMENTS } from '../support/requirements.ts'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'

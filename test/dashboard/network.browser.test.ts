@@ -1,8 +1,6 @@
 // Tests the dashboard's network and administration pages in a real browser. Real peers join and leave on a real edge, and an administrator
 // blacklists one. The page's performance is measured with a fake network of a thousand peers.
 
-// @module-tag slow
-
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'

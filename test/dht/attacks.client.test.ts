@@ -224,7 +224,7 @@ describe('a malicious provider', () => {
     expect(same(await bob.dht.get(cid), content)).toBe(true)
   })
 
-  it('delays the download by at most one timeout if it stays silent', { tags: ['slow'] }, async () => {
+  it('delays the download by at most one timeout if it stays silent', async () => {
     const { room, bob, cid } = await provided()
     const { asked } = await liar(edge.url, room, cid, () => undefined)
     const startMs = performance.now()

@@ -22,9 +22,7 @@ it('serves the DHT only to users whose token grants the dht right', async () => 
   expect(await (await fetch(`${edge.url}/v1/bootstrap?peers=1`)).json()).not.toHaveProperty('peers')
 })
 
-it('stops fetching tokens for record renewals after a token is rejected, until a call by the application succeeds', {
-  tags: ['slow'],
-}, async () => {
+it('stops fetching tokens for record renewals after a token is rejected, until a call by the application succeeds', async () => {
   const edge = await LocalEdge.start({ vars: { TOKEN_SECRET } })
   onTestFinished(() => edge.stop())
   const scheduled = vi.spyOn(Republisher.prototype, 'set')

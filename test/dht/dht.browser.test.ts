@@ -1,7 +1,5 @@
 // Tests names and peer-to-peer file transfers between real browsers.
 
-// @module-tag slow
-
 import { CID } from 'multiformats/cid'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { TestBrowser } from '../support/browser.ts'

@@ -180,9 +180,7 @@ describe('DHT', () => {
 })
 
 describe('DHT with a persistent identity', () => {
-  it('continues the sequence numbers of its names after a restart, and on another device', {
-    tags: ['slow'],
-  }, async () => {
+  it('continues the sequence numbers of its names after a restart, and on another device', async () => {
     const before = await connectsAs('carol')
     await before.dht.publish('page', 'one')
     await before.dht.publish('page', 'two')

@@ -5,7 +5,6 @@ import { killShards } from './kills.ts'
 
 // This takes ten seconds, or several times as long on a busy machine.
 it('loses no data when the edge is killed while shards split', {
-  tags: ['slow'],
   timeout: 240_000,
 }, async () => {
   const seed = Math.floor(Math.random() * 2 ** 31)

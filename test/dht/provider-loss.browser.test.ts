@@ -1,8 +1,6 @@
 // Tests downloading a file whose only provider closes its tab. The test spends most of its time waiting, so it is in a separate file that
 // can run in parallel with other tests.
 
-// @module-tag slow
-
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../support/browser.ts'
 import { LocalEdge } from '../support/local-edge.ts'

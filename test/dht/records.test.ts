@@ -2,6 +2,7 @@
 // encoding.
 
 import fc from 'fast-check'
+import { cases } from '../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from '../../protocol/dht/records/layout.ts'
@@ -168,7 +169,7 @@ describe.each(Object.entries(FORMS))('%s', (_, { bytes, again }) => {
   it('re-encodes to the same bytes after decoding', () => {
     fc.assert(
       fc.property(bytes, (whole) => expectRefusedOrCanonical(whole)),
-      { numRuns: 200 },
+      { numRuns: cases(200) },
     )
   })
 
@@ -183,7 +184,7 @@ describe.each(Object.entries(FORMS))('%s', (_, { bytes, again }) => {
         altered[at % altered.length] = (altered[at % altered.length] ?? 0) ^ by
         expectRefusedOrCanonical(altered)
       }),
-      { numRuns: 300 },
+      { numRuns: cases(300) },
     )
   })
 
@@ -193,7 +194,7 @@ describe.each(Object.entries(FORMS))('%s', (_, { bytes, again }) => {
         const isOpen = whole[0] === 1 || whole[0] === 3
         return isOpen || again(whole.subarray(0, -1)) === undefined
       }),
-      { numRuns: 50 },
+      { numRuns: cases(50) },
     )
   })
 
@@ -202,7 +203,7 @@ describe.each(Object.entries(FORMS))('%s', (_, { bytes, again }) => {
       fc.property(bytes, fc.nat({ max: 60 }), fc.uint8Array({ maxLength: 300 }), (whole, kept, noise) => {
         expectRefusedOrCanonical(Uint8Array.from([...whole.subarray(0, kept), ...noise]))
       }),
-      { numRuns: 300 },
+      { numRuns: cases(300) },
     )
   })
 })

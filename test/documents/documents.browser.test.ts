@@ -1,6 +1,4 @@
 // Tests a shared document in Chromium, using IndexedDB, BroadcastChannel, WebRTC and an edge that requires no tokens.
-// @module-tag slow
-
 import type { Page } from 'playwright-core'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../support/browser.ts'

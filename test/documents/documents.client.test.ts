@@ -139,9 +139,7 @@ it('a removed member receives no new edits, and its earlier edits remain readabl
 })
 
 // Covers slate-yjs#317 (doubled initial content) and hocuspocus#183 (edits before a reconnect).
-it('offline edits survive a reload, reach other tabs, and merge when the edge returns', {
-  tags: ['slow'],
-}, async () => {
+it('offline edits survive a reload, reach other tabs, and merge when the edge returns', async () => {
   const options = { password, initial: (doc: Y.Doc) => body({ doc }).insert(0, 'title') }
   await edge.kill()
   const [ada, bob] = await Promise.all([open('ada', options), open(undefined, options)])
@@ -159,9 +157,7 @@ it('offline edits survive a reload, reach other tabs, and merge when the edge re
   await expect(bob.members.invite('read')).rejects.toThrow('a password-protected document has no members')
 })
 
-it('a large edit survives an edge crash, and a member uploads it again if the edge has lost it', {
-  tags: ['slow'],
-}, async () => {
+it('a large edit survives an edge crash, and a member uploads it again if the edge has lost it', async () => {
   const ada = await open('ada')
   const long = 'x'.repeat(2 * CHUNK_BYTES)
   body(ada).insert(0, long)
@@ -199,9 +195,7 @@ it('the edge compacts the log after two members have voted, and a new member loa
 })
 
 // Covers classic-jazz#3320, in which edits were never sent if their document was not opened again.
-it('background sync uploads the edits of closed documents, and downloads them to a device that imports the identity', {
-  tags: ['slow'],
-}, async () => {
+it('background sync uploads the edits of closed documents, and downloads them to a device that imports the identity', async () => {
   const first = await client('ada')
   await edge.kill()
   for (const options of [{}, { password }]) {
@@ -286,9 +280,7 @@ it('the log server closes sockets that send malicious frames, and reveals nothin
   expect(stranger.received).toEqual([documentFrame('denied', 1, Uint8Array.of(0))])
 })
 
-it('a closed edge enforces the rights in tokens, and closes sockets that do not renew their lease', {
-  tags: ['slow'],
-}, async () => {
+it('a closed edge enforces the rights in tokens, and closes sockets that do not renew their lease', async () => {
   const waypost = await client()
   const ada = await openDocument(waypost, name)
   const link = await ada.members.invite('write')

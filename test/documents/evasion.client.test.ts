@@ -1,6 +1,4 @@
 // Tests members who try to evade their removal or demotion, and strangers who try to block a user, with a real closed edge.
-// @module-tag slow
-
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import * as Y from 'yjs'
 import { hostOf } from '../../client/core/host/feature-registry.ts'

@@ -1,6 +1,4 @@
 // Tests replacing a user's identity, with real clients and a closed edge.
-// @module-tag slow
-
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import {
   listDocuments,

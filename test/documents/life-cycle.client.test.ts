@@ -42,9 +42,7 @@ async function share(role: Role) {
   return { adaId, bobId, ada, bob, board, copy }
 }
 
-it("a reader's edit is not stored, and cannot come back through its Y.Doc after a promotion", {
-  tags: ['slow'],
-}, async () => {
+it("a reader's edit is not stored, and cannot come back through its Y.Doc after a promotion", async () => {
   const { bob, board, copy } = await share('read')
   body(copy).delete(0, 4)
   expect([copy.error?.code, copy.saved]).toEqual(['read-only', 'memory'])
@@ -57,7 +55,7 @@ it("a reader's edit is not stored, and cannot come back through its Y.Doc after 
   await shows(board, 'our plan')
 })
 
-it("the content of a reader's own Y.Doc is refused too", { tags: ['slow'] }, async () => {
+it("the content of a reader's own Y.Doc is refused too", async () => {
   const { bob, board, copy } = await share('read')
   await copy.close()
   const doc = new Y.Doc()
@@ -70,7 +68,6 @@ it("the content of a reader's own Y.Doc is refused too", { tags: ['slow'] }, asy
 
 it.each(['read-only', 'removed'])(
   'a writer that finds itself %s keeps its work until it discards it, in all tabs',
-  { tags: ['slow'] },
   async (code) => {
     const { bobId, bob, board, copy } = await share('write')
     await copy.close()
@@ -91,9 +88,7 @@ it.each(['read-only', 'removed'])(
   },
 )
 
-it('only an admin whose token may write can delete a document, and its only member cannot leave it', {
-  tags: ['slow'],
-}, async () => {
+it('only an admin whose token may write can delete a document, and its only member cannot leave it', async () => {
   const { adaId, ada, bob, board, copy } = await share('write')
   expect(await codeOf(copy.delete())).toBe('not-allowed')
   const phone = await open(adaId, 2, { access: { readOnly: [board.id] } })
@@ -104,9 +99,7 @@ it('only an admin whose token may write can delete a document, and its only memb
   })
 })
 
-it('a deletion reaches open and closed copies, shares and invitations, and the name', {
-  tags: ['slow'],
-}, async () => {
+it('a deletion reaches open and closed copies, shares and invitations, and the name', async () => {
   const { adaId, ada, bob, board, copy } = await share('write')
   const [phone, cy, dee] = await Promise.all([open(adaId, 2), open(newUser('cy')), open(newUser('dee'))])
   for (const { id } of [cy, dee]) await board.members.add(id, 'write')
@@ -128,9 +121,7 @@ it('a deletion reaches open and closed copies, shares and invitations, and the n
   for (const each of [ada, phone, tablet]) expect(await codeOf(openDocument(each, 'board'))).toBe('deleted')
 })
 
-it('a new device keeps what it wrote under a deleted name until it discards it', {
-  tags: ['slow'],
-}, async () => {
+it('a new device keeps what it wrote under a deleted name until it discards it', async () => {
   const { adaId, board } = await share('write')
   await board.delete()
   await (await open(adaId, 2)).close()
@@ -165,9 +156,7 @@ it('deleting a document that has never synced erases its unsent edits', async ()
   await expect.poll(() => rowsOf(ada, draft)).toEqual([])
 })
 
-it("another device's report of a deletion does not unlist, erase or rename a copy", {
-  tags: ['slow'],
-}, async () => {
+it("another device's report of a deletion does not unlist, erase or rename a copy", async () => {
   const { adaId, ada, board } = await share('write')
   await board.close()
   await syncClosed(ada)
@@ -186,7 +175,6 @@ it("another device's report of a deletion does not unlist, erase or rename a cop
 
 it.each([false, true])(
   'unsent edits are erased only if the edge proves a deletion that the catalogue claims (deleted: %s)',
-  { tags: ['slow'] },
   async (isDeleted) => {
     const { bob, board, copy } = await share('write')
     await copy.close()
@@ -209,9 +197,7 @@ it.each([false, true])(
   },
 )
 
-it("an invitation brings the document's name, and other URLs fail with their real cause", {
-  tags: ['slow'],
-}, async () => {
+it("an invitation brings the document's name, and other URLs fail with their real cause", async () => {
   const { bob, board, copy } = await share('admin')
   await copy.close()
   const invitation = await (await openDocument(bob, board.url)).members.invite('read')
@@ -223,7 +209,7 @@ it("an invitation brings the document's name, and other URLs fail with their rea
   expect((await openDocument(cy, 'board')).id).not.toBe(board.id)
 })
 
-it('members have their user ids as soon as a document is opened again', { tags: ['slow'] }, async () => {
+it('members have their user ids as soon as a document is opened again', async () => {
   const { adaId, bobId, bob, copy } = await share('read')
   const userIds = ({ members }: SharedDocument) => members.list().map(({ userId }) => userId)
   await expect.poll(() => userIds(copy)).toEqual([adaId, bobId])

@@ -40,9 +40,7 @@ it('the independent reader imports no Waypost code', () => {
   expect(imports.filter((name) => !/^(\.\/|node:|@noble\/|yjs$)/.test(name))).toEqual([])
 })
 
-it('the independent reader can read the checkpoint of a password-protected document', {
-  tags: ['slow'],
-}, async () => {
+it('the independent reader can read the checkpoint of a password-protected document', async () => {
   const open = async () => openDocument(await openClient(edge.url), 'plän', { password: 'ﬁve' })
   const [ada, bob] = [await open(), await open()]
   await append(ada, 'one')
@@ -51,9 +49,7 @@ it('the independent reader can read the checkpoint of a password-protected docum
   await expect.poll(() => runReader('plän', 'ﬁve')).toMatchObject({ roster: 1, votes: 2, body: 'one two' })
 })
 
-it('the independent reader joins by invitation, reads across a key rotation, and rejects forged data', {
-  tags: ['slow'],
-}, async () => {
+it('the independent reader joins by invitation, reads across a key rotation, and rejects forged data', async () => {
   await edge.restart({})
   const ada = await openDocument(await openClient(edge.url), 'notes')
   await synced(ada)
@@ -87,7 +83,7 @@ it('the independent reader joins by invitation, reads across a key rotation, and
   )
 })
 
-it('the independent reader follows a writer who has replaced its key', { tags: ['slow'] }, async () => {
+it('the independent reader follows a writer who has replaced its key', async () => {
   await edge.restart({})
   const ada = await openDocument(await openClient(edge.url), 'notes')
   const [old, next] = [await openClient(edge.url), await openClient(edge.url)]

@@ -1,6 +1,4 @@
 // Tests how a member recovers from a stolen key on an open edge, where there are no logins and no user directory.
-// @module-tag slow
-
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { listDocuments, moveDocuments, openDocument } from '../../client/documents/index.ts'
 import { replaceIdentity } from '../../client/users/api.ts'

@@ -43,9 +43,7 @@ function watched(waypost: Waypost) {
   return () => lists.at(-1) && summary(lists.at(-1) ?? [])
 }
 
-it('a user who was offline opens a shared document on a new device, after a key rotation and while the admin is offline', {
-  tags: ['slow'],
-}, async () => {
+it('a user who was offline opens a shared document on a new device, after a key rotation and while the admin is offline', async () => {
   const [ada, bob, cy] = await Promise.all([user('ada'), user('bob'), user('cy')])
   await bob.client.close()
   const spec = await openDocument(ada.client, 'spec', { initial })
@@ -147,9 +145,7 @@ it('a watched list follows shares, dismissals, other devices, removals and a sec
   ])
 })
 
-it('adding a member again changes its role, and a demotion changes the keys but keeps its earlier edits', {
-  tags: ['slow'],
-}, async () => {
+it('adding a member again changes its role, and a demotion changes the keys but keeps its earlier edits', async () => {
   const [ada, bob, cy] = await Promise.all([user('ada'), user('bob'), user('cy')])
   const spec = await openDocument(ada.client, 'spec')
   await spec.members.add({ userId: bob.userId }, 'admin')

@@ -1,8 +1,6 @@
 // Runs the examples in two Chromium tabs, and serves them in the same way as `npx waypost dev` does. The examples that have a server need the
 // built package, so other files run them.
 
-// @module-tag slow
-
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import { renderSVG } from 'uqr'

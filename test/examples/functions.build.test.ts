@@ -1,6 +1,4 @@
 // Tests examples/functions with `npx waypost dev dist`, which serves what `npx waypost deploy dist` would publish.
-// @module-tag slow
-
 import { readdirSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'

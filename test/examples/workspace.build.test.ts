@@ -1,7 +1,5 @@
 // Uses examples/workspace the way two people with two devices each would, against its own server and the built package. The tests are one
 // story, and each continues where the previous one ended.
-// @module-tag slow
-
 import { createHash, randomBytes } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,7 +1,5 @@
 // The short form of the black-box checker. `npm run test:long -- faults` runs all scenarios.
 
-// @module-tag slow
-
 import { expect, it } from 'vitest'
 import { runScenario, summarize } from './run-scenario.ts'
 import { SHORT_SCENARIO } from './scenarios.ts'

@@ -130,7 +130,6 @@ describe('a client with a malicious mailbox', () => {
   })
 
   it('stops reading when the inbox is full, and continues once the application has handled messages', {
-    tags: ['slow'],
     timeout: 150_000,
   }, async () => {
     const onBusyDisk = { timeout: 60_000 } // The client writes 33 MB to disk.
@@ -254,9 +253,7 @@ describe('a client that gets mail from a malicious peer', () => {
     expect(kinds.at(-1)).toBe('access')
   })
 
-  it('queues only one envelope of receipts for a peer whose mailbox keeps refusing them', {
-    tags: ['slow'],
-  }, async () => {
+  it('queues only one envelope of receipts for a peer whose mailbox keeps refusing them', async () => {
     const [alice, bob] = [await opens(), await opens()]
     edge.lies.put = (mailbox) => (mailbox === alice.id ? { status: 500 } : undefined)
     for (let i = 0; i < 3; i++) {
@@ -280,7 +277,7 @@ it("the client sends receipts to the sender's real mailbox even if the sender na
   await expect.poll(() => targets).toEqual(new Set([bob.id, alice.id, mallory.text]))
 })
 
-it('the inbox retains all mail until the first listener is added', { tags: ['slow'] }, async () => {
+it('the inbox retains all mail until the first listener is added', async () => {
   const [alice, bob] = [await opens(), await opens()]
   bob.stopListening()
   const sent = Array.from({ length: 20 }, (_, i) => i)

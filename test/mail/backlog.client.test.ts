@@ -21,7 +21,7 @@ it.for([
   { limit: 'a slow network', isContact: true, delayMs: 100 },
 ])(
   'a steady sender returns to the link, in order, when its mail is held up by $limit',
-  { tags: ['slow'], timeout: 120_000 },
+  { timeout: 120_000 },
   async ({ isContact, delayMs }) => {
     const [alicesProxy, bobsProxy] = [await FlakyProxy.before(edge.port), await FlakyProxy.before(edge.port)]
     onTestFinished(async () => void (await Promise.all([alicesProxy.close(), bobsProxy.close()])))

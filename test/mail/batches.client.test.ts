@@ -45,9 +45,7 @@ async function contactOfOfflinePeer() {
   }
 }
 
-it('sends a burst in batches, and fails only the messages that do not fit into the mailbox', {
-  tags: ['slow'],
-}, async () => {
+it('sends a burst in batches, and fails only the messages that do not fit into the mailbox', async () => {
   const { sendAll, batchSizes, reopenPeer } = await contactOfOfflinePeer()
   const outcomes = await sendAll(numbers(CAPACITY + 4))
   // A receipt for the greeting may have taken one place.

@@ -57,9 +57,7 @@ describe('the circuit breaker for mailboxes', () => {
     expect(after.value('waypost_failing_objects', { class: 'RelayMailbox', state: 'open' })).toBe(0)
   })
 
-  it('times out a call that hangs, and tells the client when to retry', {
-    tags: ['slow'],
-  }, async () => {
+  it('times out a call that hangs, and tells the client when to retry', async () => {
     const owner = await mailbox()
     const hanging = vi
       .spyOn(RelayMailbox.prototype, 'page')

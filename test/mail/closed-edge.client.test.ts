@@ -65,9 +65,7 @@ it('queued mail is reported as failed when a closed edge refuses the user perman
   expect(await receipt).toEqual({ id: error.messageId, to: bob.id, state: 'failed' })
 })
 
-it('a mailbox socket stays open while its token is valid, and closes after the token expires', {
-  tags: ['slow'],
-}, async () => {
+it('a mailbox socket stays open while its token is valid, and closes after the token expires', async () => {
   let sockets = 0
   const token = () => {
     sockets++

@@ -17,7 +17,6 @@ afterAll(async () => {
 })
 
 it('all cryptography backends in Chromium are compatible with each other', {
-  tags: ['slow'],
   timeout: 240_000,
 }, async () => {
   const script = await pageScript(

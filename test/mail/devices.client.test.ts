@@ -56,9 +56,7 @@ async function link(one: MailPeer, other: MailPeer) {
   return room
 }
 
-it('a device that joins a conversation gets later mail, and both devices can answer', {
-  tags: ['slow'],
-}, async () => {
+it('a device that joins a conversation gets later mail, and both devices can answer', async () => {
   const [alice, phone] = [await open('alice'), await open('phone')]
   const to = phone.id
   await alice.mail.send('before', { to })
@@ -158,7 +156,6 @@ it('each device gets messages in order even if the link to one of the devices cl
 })
 
 it('a fifth device evicts the first, which gets mail again after it reconnects', {
-  tags: ['slow'],
   timeout: 60_000,
 }, async () => {
   const [alice, phone] = [await open('alice'), await open('phone')]

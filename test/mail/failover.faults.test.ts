@@ -5,7 +5,6 @@ import { expect, it } from 'vitest'
 import { killEdges } from './edge-kills.ts'
 
 it('clients with two edges survive the loss of one edge, and lose no message', {
-  tags: ['slow'],
   timeout: 400_000,
 }, async () => {
   const { faults, counts } = await killEdges({ clients: 16, kills: 1 })

@@ -2,6 +2,7 @@
 // cause a WireError.
 
 import { readFileSync } from 'node:fs'
+import { cases } from '../support/cases.ts'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { WireError } from '../../protocol/core/base/bytes.ts'
@@ -98,7 +99,7 @@ describe.each(KINDS)('mail frame: %s', (kind) => {
       expectRefusedOrCanonical(bytes)
     }
     const flip = fc.integer({ min: 1, max: 255 })
-    fc.assert(fc.property(frames, fc.nat(), rest, fc.nat(), flip, spoil), { numRuns: 300 })
+    fc.assert(fc.property(frames, fc.nat(), rest, fc.nat(), flip, spoil), { numRuns: cases(300) })
   })
 })
 
@@ -128,7 +129,7 @@ it('an ack frame is rejected if it has too many ids', () => {
 
 describe('decodeMail()', () => {
   it('never throws anything but a WireError, whatever the input', () => {
-    fc.assert(fc.property(frameLike, expectRefusedOrCanonical), { numRuns: 5_000 })
+    fc.assert(fc.property(frameLike, expectRefusedOrCanonical), { numRuns: cases(5_000) })
   })
 
   it('refuses unknown types and empty input', () => {
@@ -172,7 +173,7 @@ describe('a put request over HTTP', () => {
           if (request !== undefined) expect(toHex(encodePutRequest(request))).toBe(toHex(each))
         }
       }),
-      { numRuns: 2_000 },
+      { numRuns: cases(2_000) },
     )
   })
 })

@@ -85,9 +85,7 @@ describe('mail and links', () => {
     },
   )
 
-  it("a message to a peer's new tab does not overtake a message that is queued on the link to its crashed tab", {
-    tags: ['slow'],
-  }, async () => {
+  it("a message to a peer's new tab does not overtake a message that is queued on the link to its crashed tab", async () => {
     const [alice, identity] = [await open(), anIdentity()]
     const crashed = await openMailPeer(realEdge.url, identity)
     await hasMailbox(crashed)
@@ -113,9 +111,7 @@ describe('mail and links', () => {
     await expect.poll(restarted.messages).toEqual(['first', 'second'])
   })
 
-  it('a message that a stalled link does not deliver goes to the mailbox, and arrives once', {
-    tags: ['slow'],
-  }, async () => {
+  it('a message that a stalled link does not deliver goes to the mailbox, and arrives once', async () => {
     const [alice, bob] = [await open(), await open()]
     await meet(alice, bob)
     const resume = stallLinks()
@@ -188,9 +184,7 @@ describe('mail and links', () => {
     expect([bob.messages(), bob.status()?.inbox]).toEqual([[], 0])
   })
 
-  it('a stalled link to a peer without a mailbox still delivers the message', {
-    tags: ['slow'],
-  }, async () => {
+  it('a stalled link to a peer without a mailbox still delivers the message', async () => {
     const [alice, carol] = [await open(), await openClient(realEdge.url)]
     carol.channel('mail').on('message', () => {})
     await meet(alice, { waypost: carol })

@@ -1,8 +1,6 @@
 // Tests mail between browsers. Tabs close while they send, reload while they receive, crash, go offline, and share an identity with another
 // device.
 
-// @module-tag slow
-
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import type { Channel, Receipt, Via, Waypost } from '../../client/index.ts'

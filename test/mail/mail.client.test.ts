@@ -122,7 +122,7 @@ describe('mail', () => {
     expect(Buffer.compare(bob.messages()[0] as Uint8Array, large)).toBe(0)
   })
 
-  it('makes send() fail if the peer has no mailbox', { tags: ['slow'] }, async () => {
+  it('makes send() fail if the peer has no mailbox', async () => {
     const [alice, carol] = [await open('alice'), await openClient(edge.url)]
     await carol.close()
     expect(await codeOf(alice.mail.send('hello', { to: carol.id }))).toBe('peer-unreachable')

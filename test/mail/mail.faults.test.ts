@@ -8,7 +8,6 @@ import { killPeople } from './kills.ts'
 const timeout = 240_000
 
 it('mail survives kills of clients and of the edge, and arrives in order without duplicates', {
-  tags: ['slow'],
   timeout,
 }, async () => {
   const seed = Math.floor(Math.random() * 2 ** 31)

@@ -25,6 +25,6 @@ it('a mailbox loses no envelopes when its edge is killed', { timeout }, () =>
 
 it(
   'a mailbox loses no envelopes when connections break in the middle of frames',
-  { tags: ['slow'], timeout },
+  { timeout },
   () => survives({ kills: 1, cutsPerKill: 8 }),
 )

@@ -29,7 +29,6 @@ const restoreBudget = () => edge.deploy({ vars: { BUDGET_SCALE: null } })
 
 it.for(['in the same run', 'after a reload'])(
   'receipts that the edge refuses for lack of budget are sent over a link instead (%s)',
-  { tags: ['slow'] },
   async (when) => {
     await restoreBudget()
     const [ada, offline] = [await open(`ada ${when}`), await open(`bob ${when}`)]
@@ -56,9 +55,7 @@ it.for(['in the same run', 'after a reload'])(
   },
 )
 
-it('a new mailbox that is refused because the budget is exhausted reports the cause, and opens later', {
-  tags: ['slow'],
-}, async () => {
+it('a new mailbox that is refused because the budget is exhausted reports the cause, and opens later', async () => {
   await useUpBudget()
   const newcomer = await open('newcomer')
   await expect

@@ -141,9 +141,7 @@ it('a message to one tab gets receipts, and so does one whose send() has timed o
     .toBe('delivered,read,delivered,read')
 })
 
-it('all devices of both users see a conversation, and receipts reach the device that sent the message', {
-  tags: ['slow'],
-}, async () => {
+it('all devices of both users see a conversation, and receipts reach the device that sent the message', async () => {
   const [adaId, bobId] = [newUser('ada'), newUser('bob')]
   const [laptop, bob] = await Promise.all([open(adaId), open(bobId)])
   const [phone, tablet, tab] = await Promise.all([open(adaId, 2), open(bobId, 2), openTab(adaId)])
@@ -177,9 +175,7 @@ it('a user who has never connected is unknown, and a single device needs no copy
   expect([ada.received, reportOf(ada.waypost).failures]).toEqual([[], undefined])
 })
 
-it('mail to a known user is queued while the sender is offline, and survives a reload', {
-  tags: ['slow'],
-}, async () => {
+it('mail to a known user is queued while the sender is offline, and survives a reload', async () => {
   const proxy = await FlakyProxy.before(edge.port)
   onTestFinished(() => proxy.close())
   const [ada, bob] = await Promise.all([open(newUser('ada'), 1, proxy.url), open(newUser('bob'))])
@@ -202,7 +198,6 @@ it('mail to a known user is queued while the sender is offline, and survives a r
 
 it.for(['still listed', 'signed out'])(
   'mail follows a user to a new identity, even after send() has timed out, if the old device is %s',
-  { tags: ['slow'] },
   async (device) => {
     const [ada, old] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
     const { id: first } = await ada.dm.send('before', { to: old.user })
@@ -265,9 +260,7 @@ it('mail to yourself is refused with a code', async () => {
   for (const to of [user, waypost.id]) expect(await codeOf(dm.send('Hi', { to }))).toBe('not-allowed')
 })
 
-it('mail to a mailbox that does not list its device yet waits, and is then encrypted for that device', {
-  tags: ['slow'],
-}, async () => {
+it('mail to a mailbox that does not list its device yet waits, and is then encrypted for that device', async () => {
   const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
   vi.spyOn(MailboxApi.prototype, 'getDevices').mockResolvedValueOnce({ devices: [] })
   const put = vi.spyOn(MailboxApi.prototype, 'put')
@@ -280,7 +273,7 @@ it('mail to a mailbox that does not list its device yet waits, and is then encry
   expect(messages.map(({ proof }) => proof.kind)).toEqual(['proofOfWork', 'access', 'access'])
 })
 
-describe('when a user signs out', { tags: ['slow'] }, () => {
+describe('when a user signs out', () => {
   it.for(['leading', 'second'])('in the %s tab, the receipts are sent first', async (which) => {
     const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
     const tab = which === 'second' ? await openTab(bob.user.userId) : bob
@@ -349,9 +342,7 @@ describe('when a user signs out', { tags: ['slow'] }, () => {
 })
 
 describe('when the directory fails', () => {
-  it('mail from a new sender waits in order, also across a reload, while other mail passes', {
-    tags: ['slow'],
-  }, async () => {
+  it('mail from a new sender waits in order, also across a reload, while other mail passes', async () => {
     const [ada, bob, cyd] = await Promise.all([
       open(newUser('ada')),
       open(newUser('bob')),

@@ -1,7 +1,5 @@
 // Tests calls between pages in Chromium, using its fake camera and microphone. Audio and video are measured at the receiver.
 
-// @module-tag slow
-
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import type { Endpoint } from '../../client/core/index.ts'

@@ -1,4 +1,3 @@
-// @module-tag slow
 // Tests that pages report their direct connection attempts to a real edge, and skip attempts that the edge expects to fail.
 
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'

@@ -30,9 +30,7 @@ async function ask(path: string): Promise<Shown> {
 const eventually = (look: () => Promise<void>) => vi.waitFor(look, { timeout: 30_000, interval: 300 })
 
 describe('clients that send reports', () => {
-  it('appear in the topology with their rooms, and have one link even if they share two rooms', {
-    tags: ['slow'],
-  }, async () => {
+  it('appear in the topology with their rooms, and have one link even if they share two rooms', async () => {
     const network = 'reported'
     const one = await openClient(edge.url, { network })
     const other = await openClient(edge.url, { network })
@@ -64,7 +62,7 @@ describe('clients that send reports', () => {
     expect(reportOf(one).drops).toEqual({})
   })
 
-  it('disappear from the topology when they leave', { tags: ['slow'] }, async () => {
+  it('disappear from the topology when they leave', async () => {
     const network = 'left'
     const one = await openClient(edge.url, { network })
     const other = await openClient(edge.url, { network })

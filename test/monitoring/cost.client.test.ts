@@ -37,7 +37,7 @@ async function costOf40(edge: TestEdge, path: string): Promise<number> {
   return (await edge.meters()).objectRequests
 }
 
-describe('anonymous requests', { tags: ['slow'] }, () => {
+describe('anonymous requests', () => {
   it('cause at most 8 Durable Object requests per 40 requests to any route under /network/', async () => {
     await using edge = await startCloudEdge()
     const paths = await networkPaths(edge)
@@ -53,9 +53,7 @@ describe('anonymous requests', { tags: ['slow'] }, () => {
   })
 })
 
-it('the peer count reflects each change within 60 s and survives hibernation, and an idle edge costs nothing', {
-  tags: ['slow'],
-}, async () => {
+it('the peer count reflects each change within 60 s and survives hibernation, and an idle edge costs nothing', async () => {
   await using edge = await startCloudEdge()
   const clients = await Promise.all(Array.from({ length: 10 }, () => openClient(edge.url)))
   await Promise.all(clients.map((client) => client.join('lobby')))

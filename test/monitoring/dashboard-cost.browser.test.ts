@@ -16,9 +16,7 @@ const STEP_MS = 30_000
 const STEPS = 20
 const HOURS = (STEPS * STEP_MS) / 3_600_000
 
-it("an administrator's dashboard tab causes at most 500 Durable Object requests an hour, and keeps no object awake", {
-  tags: ['slow'],
-}, async () => {
+it("an administrator's dashboard tab causes at most 500 Durable Object requests an hour, and keeps no object awake", async () => {
   await using edge = await startCloudEdge({ vars: { FEATURES: '*' } })
   const browser = await TestBrowser.launch()
   onTestFinished(() => browser.close())

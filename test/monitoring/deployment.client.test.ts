@@ -6,9 +6,7 @@ import { ADMIN_TOKEN, startCloudEdge } from '../support/cloud-edge.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { CLOSED } from '../support/tokens.ts'
 
-it('the deployment metrics show the links, errors and offline time of real clients', {
-  tags: ['slow'],
-}, async () => {
+it('the deployment metrics show the links, errors and offline time of real clients', async () => {
   const edge = await LocalEdge.start({ vars: { REPORT_EVERY_MS: 400, NETWORK_VIEW: 'open' } })
   const metrics = async () => (await fetch(`${edge.url}/network/metrics`)).json()
   const soon = <T>(read: () => Promise<T>) => expect.poll(read, { timeout: 60_000, interval: 300 })

@@ -26,9 +26,7 @@ afterAll(async () => {
   await Promise.all([browser?.close(), edge?.stop()])
 })
 
-it('the Operations page and the webhook name the route, object class and region of an injected fault', {
-  tags: ['slow'],
-}, async () => {
+it('the Operations page and the webhook name the route, object class and region of an injected fault', async () => {
   for (let user = 0; user < 12; user++) {
     await fetch(`${edge.url}/v1/bootstrap`, { headers: EUROPE })
     await fetch(`${edge.url}/v1/mailboxes/${peerIdText(new Uint8Array(32).fill(user))}/devices`, {

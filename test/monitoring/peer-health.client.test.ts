@@ -1,8 +1,6 @@
 // Tests peer status, traffic, link quality, topic meshes and message traces with real clients, real WebRTC and a real edge. The test acts
 // as the trace collector.
 
-// @module-tag slow
-
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { type AddressInfo, connect as connectTo, createServer as createProxy, type Socket } from 'node:net'

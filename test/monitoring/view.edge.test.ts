@@ -161,7 +161,7 @@ class Events {
 }
 
 describe('GET /network/events', () => {
-  it('sends the network health first, and then reports each change', { tags: ['slow'] }, async () => {
+  it('sends the network health first, and then reports each change', async () => {
     await watched(
       async () => {
         const network = 'events'

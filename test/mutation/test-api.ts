@@ -23,7 +23,6 @@ type Body = (...args: unknown[]) => unknown
 interface Suite {
   readonly kind: 'suite' | 'test'
   readonly title: string
-  readonly isSlow: boolean
   readonly body: Body
   readonly beforeAll: Body[]
   readonly beforeEach: Body[]
@@ -36,11 +35,10 @@ export interface Test {
   run(): Promise<void>
 }
 
-const suiteOf = (kind: Suite['kind'], title: string, body: Body, isSlow = false): Suite => ({
+const suiteOf = (kind: Suite['kind'], title: string, body: Body): Suite => ({
   kind,
   title,
   body,
-  isSlow,
   beforeAll: [],
   beforeEach: [],
   afterEach: [],
@@ -54,9 +52,7 @@ let cleanups: Body[] = []
 function declaration(kind: Suite['kind']) {
   const declare = (title: string, rest: unknown[], row: unknown[] = []) => {
     const body = rest.find((each) => typeof each === 'function') as Body
-    const { tags = [] } = rest[0] as { tags?: string | string[] }
-    const isSlow = [tags].flat().includes('slow')
-    current.children.push(suiteOf(kind, title, () => body(...row), isSlow))
+    current.children.push(suiteOf(kind, title, () => body(...row)))
   }
   const each =
     (rows: readonly unknown[]) =>
@@ -87,8 +83,7 @@ async function runTest(body: Body, suites: readonly Suite[]): Promise<void> {
 }
 
 async function testsOf(suite: Suite, parents: readonly Suite[]): Promise<Test[]> {
-  const { kind, body, isSlow } = suite
-  if (isSlow) return []
+  const { kind, body } = suite
   if (kind === 'test') {
     const titles = [...parents.slice(1), suite].map((each) => each.title)
     return [{ title: titles.join(' > '), run: () => runTest(body, parents) }]
@@ -101,7 +96,7 @@ async function testsOf(suite: Suite, parents: readonly Suite[]): Promise<Test[]>
   return tests
 }
 
-/** Imports a test file and runs its `beforeAll` hooks. Returns its tests, except those that are tagged `slow`. */
+/** Imports a test file and runs its `beforeAll` hooks. Returns its tests. */
 export function collect(url: string): Promise<Test[]> {
   return testsOf(
     suiteOf('suite', url, () => import(url)),

@@ -62,9 +62,7 @@ it('finds a peer over mDNS without an edge, exchanges messages with it directly,
   await expect.poll(() => alice.events.at(-1)).toBe(`leave ${bob.waypost.id}`)
 })
 
-it('dials a listed address until its peer starts, and again after that peer restarts', {
-  tags: ['slow'],
-}, async () => {
+it('dials a listed address until its peer starts, and again after that peer restarts', async () => {
   const [name, port] = [randomUUID(), await freePort()]
   const alice = await member(name, { list: [`127.0.0.1:${port}`] })
   await expect.poll(() => alice.events[0]).toMatch(/^list: .*ECONNREFUSED/)
@@ -140,9 +138,7 @@ it('finds a peer through a custom source that queries a blockchain over JSON-RPC
   await expect.poll(() => sourcesOf(alice)).toEqual({ [bob.waypost.id]: 'contract' })
 })
 
-it('finds peers through the edge and through the DHT, and keeps its links after the edge goes down', {
-  tags: ['slow'],
-}, async () => {
+it('finds peers through the edge and through the DHT, and keeps its links after the edge goes down', async () => {
   const edge = await LocalEdge.start()
   onTestFinished(() => edge.stop())
   const name = randomUUID()

@@ -16,7 +16,6 @@ afterAll(() => edge?.stop())
 const open = () => openNode(edge.url, { webrtc: false })
 
 it('resolves a topic message once three subscribers have confirmed it, and times out if too few do', {
-  tags: ['slow'],
   timeout: 180_000,
 }, async () => {
   const name = newRoom()

@@ -50,9 +50,7 @@ function watchAccepted(refuses = false): Socket[] {
   return sockets
 }
 
-it('keeps an idle link quiet for pingIntervalMs, and applies a shorter interval at once', {
-  tags: ['slow'],
-}, async () => {
+it('keeps an idle link quiet for pingIntervalMs, and applies a shorter interval at once', async () => {
   const [ada, bob] = await meet({}, {})
   await areDirect('tcp', ada, bob)
   // These are the values of the PolyTorus design.

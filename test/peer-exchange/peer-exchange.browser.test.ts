@@ -1,8 +1,6 @@
 // Tests peer exchange between browsers whose only edge is killed. Carol recommends a second edge to Bob, who passes it on to
 // Alice over their direct link.
 
-// @module-tag slow
-
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { TestBrowser } from '../support/browser.ts'

@@ -45,7 +45,6 @@ const uses = (waypost: Waypost, edge: LocalEdge) =>
 
 describe('a client that is configured with one edge', () => {
   it('connects through a recommended edge after a restart', {
-    tags: ['slow'],
     timeout: 120_000,
   }, async () => {
     const [alice, bob] = [await openClient(first.url, as('alice')), await openClient(both())]
@@ -73,7 +72,6 @@ describe('a client that is configured with one edge', () => {
   })
 
   it('switches to a recommended edge when its configured edge fails, and switches back when that edge recovers', {
-    tags: ['slow'],
     timeout: 180_000,
   }, async () => {
     const [alice, bob] = [await openClient(first.url), await openClient(both())]

@@ -10,9 +10,7 @@ import { LocalEdge } from '../support/local-edge.ts'
 
 const TOKEN_SECRET = 'a-token-secret-of-tests-and-of-nothing-else'
 
-it('lists hops and opens mailboxes only for users with a token', {
-  tags: ['slow'],
-}, async () => {
+it('lists hops and opens mailboxes only for users with a token', async () => {
   const edge = await LocalEdge.start({ vars: { TOKEN_SECRET, PRIVATE_TICK_MS: 300 } })
   onTestFinished(() => edge.stop())
   const token = () => createToken(TOKEN_SECRET, { userId: 'ada', rooms: ['lobby'] })
@@ -25,9 +23,7 @@ it('lists hops and opens mailboxes only for users with a token', {
   expect(await codeOf(openClient(edge.url).then(openPrivateRoutes))).toBe('not-allowed')
 })
 
-it('stops requesting tokens in the background once the edge rejects them, until the routes are reopened', {
-  tags: ['slow'],
-}, async () => {
+it('stops requesting tokens in the background once the edge rejects them, until the routes are reopened', async () => {
   const edge = await LocalEdge.start({ vars: { TOKEN_SECRET, PRIVATE_TICK_MS: 300 } })
   onTestFinished(() => edge.stop())
   let secret = 'x'.repeat(32)

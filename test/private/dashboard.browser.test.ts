@@ -1,6 +1,4 @@
 // Tests the dashboard's panel for private routes.
-// @module-tag slow
-
 import { expect, it, onTestFinished } from 'vitest'
 import { seriousFindings } from '../dashboard/axe.ts'
 import { startEdgeWithDashboard } from '../dashboard/edge-with-dashboard.ts'

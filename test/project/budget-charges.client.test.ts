@@ -54,9 +54,7 @@ it('stops counting large mail as stored once it is acknowledged', async () => {
   await expect.poll(async () => before.storedBytes - (await ledger()).storedBytes).toBe(262_144)
 })
 
-it('charges for each envelope of a batch, and confirms those that were stored before the budget ran out', {
-  tags: ['slow'],
-}, async () => {
+it('charges for each envelope of a batch, and confirms those that were stored before the budget ran out', async () => {
   await using edge = await startCloudEdge({
     vars: { BUDGET_SCALE: '0.01' },
     cloud: { latencyMs: 0, isolates: 1 },

@@ -37,8 +37,6 @@ beforeEach(({ task }) => (task.suite === undefined ? waitOutMidnight() : undefin
 const DAY_MS = 86_400_000
 const ALL = { FEATURES: '*', AGREEMENT_ROOMS: '*' }
 const FAST = { latencyMs: 0 }
-/** CI checks the cost estimates of only these attacks. `npm run test:long -- project` checks all of them. */
-const SHORT_FORM = new Set(['single provider records', 'small envelopes', 'shared documents'])
 
 async function healthOf(edge: TestEdge, headers = {}) {
   return (await (await fetch(`${edge.url}/health`, { headers })).json()) as {
@@ -72,7 +70,6 @@ describe('cost estimates for each kind of write', () => {
   for (const [name, attack] of Object.entries(ATTACKS))
     it(
       `cover at least what is actually written: ${name}`,
-      { tags: SHORT_FORM.has(name) ? [] : ['slow'] },
       () => expectPaid(attack),
     )
 
@@ -128,7 +125,6 @@ async function pester(edge: TestEdge, url: string, minutes: number, times: numbe
 }
 
 it('limits the writes from one IP address to 10,000 rows and 100 MB per day, including the later deletions', {
-  tags: ['slow'],
   timeout: 360_000,
 }, async () => {
   await using edge = await startCloudEdge({ vars: ALL, cloud: { ...FAST, evictionsPerSecond: 5 } })
@@ -174,9 +170,7 @@ it('writes about one row per minute while a client keeps joining rooms, and stil
   expect(await peers()).toBe(0)
 })
 
-it('refuses writes from an IP address that has exhausted its budget, but still allows rooms, reads and acknowledgements', {
-  tags: ['slow'],
-}, async () => {
+it('refuses writes from an IP address that has exhausted its budget, but still allows rooms, reads and acknowledgements', async () => {
   await using edge = await startCloudEdge({ vars: { ...ALL, BUDGET_SCALE: '0.05' }, cloud: FAST })
   const url = edge.urlFrom('203.0.113.7')
   const owner = await newOwner()

@@ -1,8 +1,6 @@
 // Runs the real build in a copy of the repository with all features removed. The test fails if a build script, the CLI or the dashboard
 // depends on a feature. architecture.test.ts checks which features may import each other.
 
-// @module-tag slow
-
 import { execFile, spawnSync } from 'node:child_process'
 import { LocalEdge } from '../support/local-edge.ts'
 import { cpSync, existsSync, rmSync, writeFileSync } from 'node:fs'

@@ -10,7 +10,7 @@ import { root } from '../../scripts/paths.ts'
 import { freePort } from '../support/local-edge.ts'
 
 const TOUR_MS_MAX = 600_000
-const options = { tags: ['slow'], timeout: TOUR_MS_MAX + 60_000 }
+const options = { timeout: TOUR_MS_MAX + 60_000 }
 
 it('the demo passes every step, keeps its peers running, and stops cleanly on Ctrl-C', options, async () => {
   const port = await freePort()

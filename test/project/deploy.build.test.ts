@@ -1,7 +1,5 @@
 // Tests `npx waypost deploy` with the real wrangler against a fake Cloudflare API, and checks what the uploaded Worker contains.
 
-// @module-tag slow
-
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'

@@ -138,14 +138,14 @@ function problemsIn(blocks: readonly [name: string, code: string][], known: read
   }
 }
 
-it('type-checks every code example in the documentation against the client', { tags: ['slow'] }, () => {
+it('type-checks every code example in the documentation against the client', () => {
   // package.build.test.ts checks a Worker like the one in docs/guides/own-worker.md.
   const blocks = pages.flatMap(codeOf).filter(([, code]) => !code.includes("from 'waypost/edge"))
   expect(blocks.length).toBeGreaterThan(25)
   expect(problemsIn(withFilesAssembled(blocks), [KNOWN])).toEqual([])
 })
 
-it('type-checks every example in the doc comments of the public API', { tags: ['slow'] }, () => {
+it('type-checks every example in the doc comments of the public API', () => {
   const blocks = examples()
   expect(blocks.length).toBeGreaterThan(100)
   expect(problemsIn(blocks, [KNOWN, KNOWN_TO_EXAMPLES])).toEqual([])

@@ -49,7 +49,7 @@ async function expectCause(url: string, cause: RegExp, hint = /./, mailCause = c
 
 /** Senders of mail need no pass, so they get as far as learning that the recipient does not exist. */
 const NO_MAILBOX = /has no mailbox/
-const slow = { tags: ['slow'], timeout: 120_000 }
+const slow = { timeout: 120_000 }
 
 it('names an unreachable edge', slow, () => expectCause('http://127.0.0.1:9', /no answer from/))
 

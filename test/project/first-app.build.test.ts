@@ -1,7 +1,5 @@
 // Follows a new user's first steps: starting from an empty folder, three commands must lead to two tabs that can chat.
 
-// @module-tag slow
-
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
 import { appendFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

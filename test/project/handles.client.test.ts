@@ -263,9 +263,7 @@ describe('handles on a document', () => {
   })
 })
 
-it('all handles with a connection report an outage and the recovery, and peers report their path', {
-  tags: ['slow'],
-}, async () => {
+it('all handles with a connection report an outage and the recovery, and peers report their path', async () => {
   const { name, clients, rooms } = await openRoom(edge.url, [{}, {}])
   const [waypost, room] = [clients[0] as Waypost, rooms[0] as Room]
   const { topic, document, agreement, compute } = KINDS

@@ -73,7 +73,6 @@ const EXPECTED: readonly (readonly [string, RegExp])[] = [
 ]
 
 it('runs each command in docs/operations.md with the documented result', {
-  tags: ['slow'],
   timeout: 240_000,
 }, async () => {
   expect(blocks.filter(({ language }) => language === '')).toEqual([])

@@ -75,7 +75,6 @@ it.each([
   ['partykit', 'Replace broadcasts with a channel', 'Hello', 'the end'],
 ])(
   'the migration guide for %s connects two pages',
-  { tags: ['slow'] },
   async (name, heading, toFirst, toSecond) => {
     const code = example(`docs/coming-from/${name}.md`, heading)
     const first = await run(await openPage(), code)

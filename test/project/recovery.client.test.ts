@@ -48,9 +48,7 @@ async function errorsWith(endpoint: TokenEndpoint, timeoutMs: number) {
   return { waypost, errors: await Promise.all(calls.map((call) => call.catch((error: unknown) => error))) }
 }
 
-it('reports a failing token endpoint as the cause when topics, agreements and mail time out, and recovers afterwards', {
-  tags: ['slow'],
-}, async () => {
+it('reports a failing token endpoint as the cause when topics, agreements and mail time out, and recovers afterwards', async () => {
   const endpoint = new TokenEndpoint(502)
   const { waypost, errors } = await errorsWith(endpoint, 2_000)
   expect(errors).toMatchObject(
@@ -72,9 +70,7 @@ it('rejects topic, agreement and mail calls when the token endpoint refuses, and
   expect(endpoint.requests).toBe(3)
 })
 
-it('stops requesting tokens in the background when the edge rejects them, and resumes after the next successful join', {
-  tags: ['slow'],
-}, async () => {
+it('stops requesting tokens in the background when the edge rejects them, and resumes after the next successful join', async () => {
   let secret = 'x'.repeat(32)
   const token = vi.fn(() => createToken(secret, {}))
   const waypost = await openClient(edge.url, { token, identity: 'carol', directory })
@@ -106,9 +102,6 @@ it('stops requesting tokens in the background when the edge rejects them, and re
 
 it.each(['websocket', 'http'])(
   'lets the process exit soon after close() over %s, even if sockets, requests and token() are hanging',
-  {
-    tags: ['slow'],
-  },
   async (transport) => {
     const office = await HttpOnlyProxy.before(edge.port)
     onTestFinished(() => office.close())

@@ -1,7 +1,5 @@
 // Tests that the edge closes every kind of socket of a removed device, even if its client ignores the removal.
 
-// @module-tag slow
-
 import { expect, it, onTestFinished } from 'vitest'
 import { openDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'

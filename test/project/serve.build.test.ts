@@ -1,8 +1,6 @@
 // Tests the built `waypost serve` from the outside: its first start, a crash, the client's address, and moving data to and from it. Two tests
 // run the documented configurations, and are skipped without Caddy, coturn and SeaweedFS. test/faults has the long runs.
 
-// @module-tag slow
-
 import { execFile, spawn } from 'node:child_process'
 import { needs } from '../support/requirements.ts'
 import { once } from 'node:events'

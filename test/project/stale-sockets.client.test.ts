@@ -163,7 +163,6 @@ it.each([
   ['TOKEN_SECRET is replaced', { TOKEN_SECRET }, { TOKEN_SECRET: NEW_SECRET }],
 ])(
   'after %s, old sockets receive nothing, and honest clients lose nothing',
-  { tags: ['slow'] },
   async (_, before, after) => {
     const sockets = recordSockets()
     await using edge = await startFullEdge(before)
@@ -191,9 +190,7 @@ it.each([
   },
 )
 
-it('stops an already connected client without a token from sending or receiving once the edge starts requiring tokens', {
-  tags: ['slow'],
-}, async () => {
+it('stops an already connected client without a token from sending or receiving once the edge starts requiring tokens', async () => {
   const sockets = recordSockets()
   await using edge = await startFullEdge()
   const ada = await openEverything(edge, 'ada', { token: () => createToken(TOKEN_SECRET, {}) })
@@ -217,7 +214,7 @@ it('stops an already connected client without a token from sending or receiving 
   expect([ada.received.includes('spam'), text(ada.document)]).toEqual([false, 'secret'])
 })
 
-it("closes a banned peer's open topic, agreement and document", { tags: ['slow'] }, async () => {
+it("closes a banned peer's open topic, agreement and document", async () => {
   const sockets = recordSockets()
   await using edge = await startFullEdge()
   const eve = await openEverything(edge, 'eve', {})
@@ -236,9 +233,7 @@ it("closes a banned peer's open topic, agreement and document", { tags: ['slow']
     .toEqual(['blacklisted', '', 'blacklisted'])
 })
 
-it('neither idle sockets nor offers to offline PeerJS peers keep an object awake', {
-  tags: ['slow'],
-}, async () => {
+it('neither idle sockets nor offers to offline PeerJS peers keep an object awake', async () => {
   const sockets = recordSockets()
   await using edge = await startFullEdge()
   await openEverything(edge, 'ada', {})

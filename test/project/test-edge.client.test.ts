@@ -32,9 +32,7 @@ it('shows a client as reconnecting to its peers after setOnline() has taken it o
   await expect.poll(() => room.peers[0]?.state).toBe('connected')
 })
 
-it('expires an unread message when advance() moves the clock past its lifetime', {
-  tags: ['slow'],
-}, async () => {
+it('expires an unread message when advance() moves the clock past its lifetime', async () => {
   await using edge = await startEdge()
   const directory = mkdtempSync(join(tmpdir(), 'waypost-test-edge-'))
   const waiting = async () => {
@@ -64,9 +62,7 @@ it('keeps connected clients in their room during advance()', async () => {
   expect(states).toEqual([])
 })
 
-it('serves the dashboard and rooms with `waypost dev --cloud`, and prints the billable usage', {
-  tags: ['slow'],
-}, async () => {
+it('serves the dashboard and rooms with `waypost dev --cloud`, and prints the billable usage', async () => {
   const cwd = mkdtempSync(join(tmpdir(), 'waypost-dev-cloud-'))
   const port = await freePort()
   const child = spawn(process.execPath, [CLI, 'dev', '--cloud', '--port', `${port}`], { cwd })

@@ -64,7 +64,7 @@ describe('the vars of a configuration file', () => {
     expect(problemsInVars({ TRACE_COLLECTOR: 'https://me:word@collector.example' })).toHaveLength(1)
   })
 
-  it('stops `npm run deploy` if a setting is invalid', { tags: ['slow'] }, () => {
+  it('stops `npm run deploy` if a setting is invalid', () => {
     expect((JSON.parse(read('package.json')) as { scripts: { deploy: string } }).scripts.deploy).toMatch(
       /^node scripts\/check-settings.ts && /,
     )

@@ -5,9 +5,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { ADMIN_TOKEN } from '../support/cloud-edge.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 
-it('an edge rehearses a join only at startup, without calling the hook or changing the metrics, and logs a failure', {
-  tags: ['slow'],
-}, async () => {
+it('an edge rehearses a join only at startup, without calling the hook or changing the metrics, and logs a failure', async () => {
   let log = ''
   const edge = await LocalEdge.start({
     entry: 'test/project/warm-up-worker.edge.ts',

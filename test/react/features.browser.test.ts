@@ -14,7 +14,7 @@ import { pageScript } from '../support/page-script.ts'
 import { CLOSED, TOKEN_SECRET } from '../support/tokens.ts'
 import { newUser, openUser, secretOf } from '../support/users.ts'
 
-describe('a component', { tags: ['slow'] }, () => {
+describe('a component', () => {
   let edge: LocalEdge
   let browser: TestBrowser
   let script = ''

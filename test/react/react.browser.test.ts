@@ -40,9 +40,7 @@ const shows = (page: Page, id: string, text: string) =>
   expect.poll(() => page.locator(`#${id}`).textContent()).toBe(text)
 
 describe('components in a room', () => {
-  it('show their presence to each other, and leave when they are unmounted', {
-    tags: ['slow'],
-  }, async () => {
+  it('show their presence to each other, and leave when they are unmounted', async () => {
     const name = newRoom()
     const [ada, bob] = [await open('Ada', name), await open('Bob', name)]
     await shows(ada, 'peers', 'Bob 0')
@@ -68,9 +66,7 @@ describe('components in a room', () => {
     await shows(page, 'later', 'connected true undefined')
   })
 
-  it('rejoin with a new password, and report a wrong password as state', {
-    tags: ['slow'],
-  }, async () => {
+  it('rejoin with a new password, and report a wrong password as state', async () => {
     const room = newRoom()
     const ada = await browser.page()
     await ada.addScriptTag({ content: script })
@@ -90,9 +86,7 @@ describe('components in a room', () => {
     await ada.getByText('connected,third').waitFor()
   })
 
-  it('stay in the room when other components replace them, and return when their effects run again', {
-    tags: ['slow'],
-  }, async () => {
+  it('stay in the room when other components replace them, and return when their effects run again', async () => {
     const name = newRoom()
     const bob = await (await openClient(edge.url)).join(name)
     const events: string[] = []
@@ -110,7 +104,7 @@ describe('components in a room', () => {
     await expect.poll(() => bob.peers[0]?.presence.x).toBe(1)
   })
 
-  it('re-render only when the value that they select changes', { tags: ['slow'] }, async () => {
+  it('re-render only when the value that they select changes', async () => {
     const name = newRoom()
     const [ada, bob] = [await open('Ada', name), await open('Bob', name)]
     await shows(ada, 'names', 'Bob')
@@ -120,7 +114,7 @@ describe('components in a room', () => {
     expect(await ada.evaluate(() => app.renders.names)).toBe(before)
   })
 
-  it('answer a request with their latest listener', { tags: ['slow'] }, async () => {
+  it('answer a request with their latest listener', async () => {
     const name = newRoom()
     const [ada, bob] = [await open('Ada', name), await open('Bob', name)]
     await shows(ada, 'peers', 'Bob 0')
@@ -131,9 +125,7 @@ describe('components in a room', () => {
     await shows(bob, 'heard', 'Ada: hello,Ada: hello')
   })
 
-  it('keep trying to join while the edge is down, and succeed once it is back', {
-    tags: ['slow'],
-  }, async () => {
+  it('keep trying to join while the edge is down, and succeed once it is back', async () => {
     const proxy = await FlakyProxy.before(edge.port)
     onTestFinished(() => proxy.close())
     proxy.goSilent()

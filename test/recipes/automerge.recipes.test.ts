@@ -47,7 +47,7 @@ async function share(from: Member, to: Member) {
   return { handle, copy, edit, merges }
 }
 
-describe('the Automerge adapter', { tags: ['slow'] }, () => {
+describe('the Automerge adapter', () => {
   runNetworkAdapterTests(async () => {
     const { clients, rooms } = await openRoom(edge.url, [{}, {}, {}])
     // The suite names its repos itself, and expects to see those names.

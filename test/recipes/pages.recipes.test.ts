@@ -94,7 +94,7 @@ async function roomOf(name: string, password?: string, url = edge.url) {
   return { room, received, sees }
 }
 
-describe.each(FRAMEWORKS)('the $recipe component', { tags: ['slow'] }, ({ recipe, ...scripts }) => {
+describe.each(FRAMEWORKS)('the $recipe component', ({ recipe, ...scripts }) => {
   let url = ''
   beforeAll(async () => {
     const app = await serveRecipe(recipe, scripts.page)
@@ -194,7 +194,7 @@ describe.each(FRAMEWORKS)('the $recipe component', { tags: ['slow'] }, ({ recipe
   })
 })
 
-it('a Vue component waits for the login, follows a topic, and unsubscribes', { tags: ['slow'] }, async () => {
+it('a Vue component waits for the login, follows a topic, and unsubscribes', async () => {
   const secret = crypto.randomUUID()
   const closed = await LocalEdge.start({ vars: { TOKEN_SECRET: secret } })
   onTestFinished(() => closed.stop())
@@ -222,7 +222,7 @@ it('a Vue component waits for the login, follows a topic, and unsubscribes', { t
   await expect.poll(() => topic.size).toBe(1)
 })
 
-it('the Vue login accepts any user name, and recovers from a fifth device', { tags: ['slow'] }, async () => {
+it('the Vue login accepts any user name, and recovers from a fifth device', async () => {
   const secret = crypto.randomUUID()
   const closed = await LocalEdge.start({ vars: { TOKEN_SECRET: secret } })
   onTestFinished(() => closed.stop())
@@ -249,7 +249,7 @@ it('the Vue login accepts any user name, and recovers from a fifth device', { ta
 const MAIN = "import './main.ts'"
 const counts = (page: Page, clicks: number) => shows(page, 'button', `Clicks: ${clicks}`)
 
-describe('the Automerge page', { tags: ['slow'] }, () => {
+describe('the Automerge page', () => {
   it('shares its counter, starts without the edge, and waits for an author who is offline', async () => {
     const app = await serveRecipe('automerge', MAIN)
     onTestFinished(app.close)
@@ -283,7 +283,7 @@ describe('the Automerge page', { tags: ['slow'] }, () => {
   })
 })
 
-describe('the TinyBase page', { tags: ['slow'] }, () => {
+describe('the TinyBase page', () => {
   it('merges first writes that were made offline, and reaches a newcomer when nobody is online', async () => {
     const app = await serveRecipe('tinybase', MAIN)
     onTestFinished(app.close)

@@ -22,7 +22,7 @@ function sync(one: { doc: Doc }, other: { doc: Doc }): void {
 describe.each([
   [1, 2],
   [2, 1],
-])('the TinyBase binding with the client ids %i and %i', { tags: ['slow'] }, (adaId, bobId) => {
+])('the TinyBase binding with the client ids %i and %i', (adaId, bobId) => {
   function pair(create: () => Store = createStore) {
     const [ada, bob] = [device(adaId, create()), device(bobId, create())]
     function mergeTo(tables: object, values = {}) {
@@ -100,9 +100,7 @@ describe.each([
   })
 })
 
-it("TinyBase's own Yjs persister loses rows to a new device, as the recipe warns", {
-  tags: ['slow'],
-}, async () => {
+it("TinyBase's own Yjs persister loses rows to a new device, as the recipe warns", async () => {
   const [ada, bob] = [{ doc: docOf(1) }, { doc: docOf(2) }]
   await createYjsPersister(createStore().setCell('pets', 'cat', 'legs', 4), ada.doc).startAutoPersisting()
   await createYjsPersister(createStore(), bob.doc).startAutoPersisting()

@@ -11,7 +11,7 @@ function run(...args: string[]): void {
   expect(status, `${stdout}${stderr}`).toBe(0)
 }
 
-describe('the compiler', { tags: ['slow'] }, () => {
+describe('the compiler', () => {
   beforeAll(() => run(TSC, '-p', '../../tsconfig.build.json', '--noCheck', '--outDir', 'generated/types'))
 
   it.each(['vue', 'tinybase'])('accepts the %s recipe', (name) =>

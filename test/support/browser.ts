@@ -14,7 +14,7 @@ declare global {
   var sdk: typeof Sdk & PageFeatures
   /** The exports of each feature's page-sdk.ts. */
   interface PageFeatures {}
-  /** Starting Chromium takes two seconds of CPU time, so all test files in a process share one instance. */
+  /** Starting Chromium takes two seconds of CPU time, so all tests in a file share one instance. */
   var chromiumOfTests: Promise<Browser> | undefined
 }
 

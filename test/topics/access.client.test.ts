@@ -91,9 +91,7 @@ it('reconnects as soon as the relay sends a refusal, without waiting for the soc
   await expect.poll(() => frames.filter(({ kind }) => kind === 'welcome').length).toBeGreaterThan(1)
 })
 
-it('renews the lease at a child relay object, and closes the topic when access expires', {
-  tags: ['slow'],
-}, async () => {
+it('renews the lease at a child relay object, and closes the topic when access expires', async () => {
   const name = newRoom()
   for (let i = 0; i < 2; i++) await subscribe(edge.url, name, {}, as({}))
   const expiresAt = new Date(Date.now() + 10_000)

@@ -8,7 +8,6 @@ import { openTopic } from '../../client/topics/index.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 
 it('five subscribers agree on one cluster and its two hubs', {
-  tags: ['slow'],
   timeout: 180_000,
 }, async () => {
   const edge = await LocalEdge.start()

@@ -1,6 +1,4 @@
 // Tests the dashboard's list of topics.
-// @module-tag slow
-
 import { expect, it, onTestFinished } from 'vitest'
 import { seriousFindings } from '../dashboard/axe.ts'
 import { startEdgeWithDashboard } from '../dashboard/edge-with-dashboard.ts'

@@ -5,7 +5,7 @@ import { encodeFrames } from '../../protocol/topics/frames.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { subscribe } from './subscribers.ts'
 
-it('sends a sweep with its ping when the topic has other subscribers', { tags: ['slow'] }, async () => {
+it('sends a sweep with its ping when the topic has other subscribers', async () => {
   const edge = await LocalEdge.start()
   onTestFinished(() => edge.stop())
   onTestFinished(() => void vi.restoreAllMocks())

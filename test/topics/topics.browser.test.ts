@@ -15,9 +15,7 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-it('keeps delivering over links while the edge is down, and a subscriber without links catches up afterwards', {
-  tags: ['slow'],
-}, async () => {
+it('keeps delivering over links while the edge is down, and a subscriber without links catches up afterwards', async () => {
   const first = await browser.page()
   const pages = [first]
   while (pages.length < 4) pages.push(await browser.tabBeside(first))
@@ -33,9 +31,7 @@ it('keeps delivering over links while the edge is down, and a subscriber without
   await expect.poll(() => first.evaluate(() => subscriber.outcomes)).toEqual(Array(6).fill('sent'))
 })
 
-it('is not delayed by an unresponsive neighbour, which catches up when it recovers', {
-  tags: ['slow'],
-}, async () => {
+it('is not delayed by an unresponsive neighbour, which catches up when it recovers', async () => {
   const [ada, bob, eve] = await Promise.all([browser.page(), browser.page(), browser.page()])
   for (const page of [ada, bob, eve]) await subscribeIn(page, edge.url, 'pause')
   for (const page of [ada, bob, eve]) await hasNeighbours(page, 2)

@@ -75,9 +75,7 @@ it('grows into a tree of relay objects that delivers to everyone', async () => {
 })
 
 // Relay objects report their metrics only after a delay.
-it('lists a topic with its size and its number of relay objects, until the last subscriber leaves', {
-  tags: ['slow'],
-}, async () => {
+it('lists a topic with its size and its number of relay objects, until the last subscriber leaves', async () => {
   const { name, all } = await eightSubscribers()
   const listed = async () => {
     const { topics } = (await (await fetch(`${edge.url}/network/topics`)).json()) as {
@@ -146,9 +144,7 @@ it('replays the messages from a short outage without emitting a missed event', a
   expect(bob.missed).not.toHaveBeenCalled()
 })
 
-it('detects a silent connection within seconds of publishing, and delivers the message afterwards', {
-  tags: ['slow'],
-}, async () => {
+it('detects a silent connection within seconds of publishing, and delivers the message afterwards', async () => {
   const proxy = await proxied()
   const bob = await subscribe(edge.url, newRoom())
   const ada = await subscribe(proxy.url, bob.topic.name)
@@ -224,7 +220,7 @@ it('delivers a message sent during a relay restart exactly once, and warns subsc
   await expect.poll(() => bob.missed.mock.calls.length).toBe(1)
 })
 
-it('removes a subscriber that does not read its socket', { tags: ['slow'] }, async () => {
+it('removes a subscriber that does not read its socket', async () => {
   const { topic } = await subscribe(edge.url, 'slow-reader')
   const [peer, session, none] = [randomBytes(32), randomBytes(16), new Uint8Array()]
   const offer = await offerOf({

@@ -162,9 +162,7 @@ it('resolves when a device removes itself, and closes its client', async () => {
   expect((await closed)?.code).toBe('device-removed')
 })
 
-it('enrols at every edge, and repeats a replacement at an edge that has missed it', {
-  tags: ['slow'],
-}, async () => {
+it('enrols at every edge, and repeats a replacement at an edge that has missed it', async () => {
   const second = await LocalEdge.start({ vars: CLOSED })
   try {
     const [adaId, bobId, both] = [newUser('ada'), newUser('bob'), [edge.url, second.url]]
@@ -197,7 +195,7 @@ it('enrols at every edge, and repeats a replacement at an edge that has missed i
   }
 })
 
-it('lists and removes the devices of an identity on an open edge', { tags: ['slow'] }, async () => {
+it('lists and removes the devices of an identity on an open edge', async () => {
   const open = await LocalEdge.start({})
   try {
     const secret = () => new Uint8Array(32).fill(7)

@@ -121,7 +121,7 @@ it('lets a user who has only a login replace the identity, and then refuses the 
   expect(await codeOf((await openClient(edge.url, stolen)).join(room))).toBe('not-allowed')
 })
 
-it('has no users on an open edge', { tags: ['slow'] }, async () => {
+it('has no users on an open edge', async () => {
   const open = await LocalEdge.start({})
   try {
     const options = { identity: newUser(), directory: deviceDirectory(1) }
@@ -137,9 +137,7 @@ it('has no users on an open edge', { tags: ['slow'] }, async () => {
   }
 })
 
-it('enrols in the background, and closes a conflicting device, if an `authorize` hook knows the user without a token', {
-  tags: ['slow'],
-}, async () => {
+it('enrols in the background, and closes a conflicting device, if an `authorize` hook knows the user without a token', async () => {
   const hooked = await LocalEdge.start({ entry: 'test/core/access/hook-worker.edge.ts' })
   try {
     const userId = newUser('ada')

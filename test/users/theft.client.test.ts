@@ -1,7 +1,5 @@
 // Tests that mail reaches a user's honest devices, and only those, after a thief has posed as one of them or its storage was restored.
 
-// @module-tag slow
-
 import { cpSync, rmSync } from 'node:fs'
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import type { Waypost } from '../../client/index.ts'

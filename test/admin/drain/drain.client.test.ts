@@ -1,7 +1,5 @@
 // Tests `waypost drain` with real clients. Most of the time is spent waiting for the drain's notice period to end. long-runs.ts repeats
 // this test with many clients, and also tests `--undo`.
-// @module-tag slow
-
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { drain } from '../../../cli/drain.ts'
 import { Crowd } from '../../core/failover/crowd.ts'

@@ -4,9 +4,7 @@ import { expect, it } from 'vitest'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { Webhook } from '../../support/webhook.ts'
 
-it('the alert about an attack reaches the webhook, even if the edge is killed before the webhook accepts it', {
-  tags: ['slow'],
-}, async () => {
+it('the alert about an attack reaches the webhook, even if the edge is killed before the webhook accepts it', async () => {
   const webhook = await Webhook.start()
   const edge = await LocalEdge.start({ vars: { ALERT_URL: webhook.url, ATTACK_SENSITIVITY: 'high' } })
   try {

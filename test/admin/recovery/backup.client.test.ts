@@ -30,9 +30,7 @@ const blacklist = async (init: RequestInit = {}) => {
   return (await fetch(`${edge.url}/network/blacklist`, { headers, ...init })).text()
 }
 
-it('restore recovers mail, documents and the blacklist after the edge has lost its storage', {
-  tags: ['slow'],
-}, async () => {
+it('restore recovers mail, documents and the blacklist after the edge has lost its storage', async () => {
   const [ada, bob] = [await person('ada'), await person('bob')]
   await hasMailbox(bob)
   await bob.waypost.close()
@@ -75,9 +73,7 @@ it('restore recovers mail, documents and the blacklist after the edge has lost i
   await expect.poll(() => back.messages()).toEqual(['before the backup', 'after the restore'])
 })
 
-it('restore refuses a damaged file and a wrong token, and says what is wrong', {
-  tags: ['slow'],
-}, async () => {
+it('restore refuses a damaged file and a wrong token, and says what is wrong', async () => {
   await runCli(['backup', edge.url, file])
   const damaged = join(folder, 'damaged.gz')
   writeFileSync(damaged, readFileSync(file).subarray(0, -10))

@@ -5,7 +5,6 @@ import { ADMIN_TOKEN, runCli } from '../../support/cli.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 
 it('the restore drill recovers an identical copy of 10,000 messages and records', {
-  tags: ['slow'],
   timeout: 600_000,
 }, async () => {
   const edge = await LocalEdge.start({ vars: { ADMIN_TOKEN }, onLog: () => {} })

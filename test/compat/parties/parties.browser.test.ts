@@ -4,8 +4,6 @@ import { it } from 'vitest'
 import { pagesRun } from '../../support/compat/pages.ts'
 import { app } from './library.ts'
 
-it('partysocket clients exchange messages, even after a page and the edge are killed', {
-  tags: ['slow'],
-}, async () => {
+it('partysocket clients exchange messages, even after a page and the edge are killed', async () => {
   await pagesRun(app, 2)
 })

@@ -121,9 +121,7 @@ describe('with other settings', () => {
     expect(await closeReasonOf(open(`game-room/1?token=${token}`))).toMatch(/^blacklisted/)
   })
 
-  it('a client that only listens receives nothing after its token has expired, even after hibernation', {
-    tags: ['slow'],
-  }, async () => {
+  it('a client that only listens receives nothing after its token has expired, even after hibernation', async () => {
     await restart({ TOKEN_SECRET })
     const expiresAt = new Date(Date.now() + 5_000)
     const listener = await open(`chat/a?token=${await createToken(TOKEN_SECRET, { expiresAt })}`)

@@ -4,8 +4,6 @@ import { it } from 'vitest'
 import { pagesRun } from '../../support/compat/pages.ts'
 import { trystero } from './library.ts'
 
-it('Trystero clients exchange data, even after a page and the edge are killed', {
-  tags: ['slow'],
-}, async () => {
+it('Trystero clients exchange data, even after a page and the edge are killed', async () => {
   await pagesRun(trystero, 2)
 })

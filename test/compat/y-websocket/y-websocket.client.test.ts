@@ -58,9 +58,7 @@ it('killing the edge loses no edit that was forwarded, and offline edits merge a
   for (const { text } of [alice, bob]) await expect.poll(() => text.toString()).toBe(`a${before}b`)
 })
 
-it('a 4 MB document survives killing the edge, and an update that exceeds the limit is refused', {
-  tags: ['slow'],
-}, async () => {
+it('a 4 MB document survives killing the edge, and an update that exceeds the limit is refused', async () => {
   const room = crypto.randomUUID()
   const [alice, bob] = await syncedPair(room)
   const content = '0123456789'.repeat(400_000)

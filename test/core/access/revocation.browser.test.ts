@@ -6,9 +6,7 @@ import { LocalEdge } from '../../support/local-edge.ts'
 import { areLinked, openPair } from '../../support/page-client.ts'
 import { ACCESS_LEASE_MS } from '../../support/tokens.ts'
 
-it('a revoked user is removed from the room and loses its direct connection', {
-  tags: ['slow'],
-}, async () => {
+it('a revoked user is removed from the room and loses its direct connection', async () => {
   const edge = await LocalEdge.start({
     entry: 'test/core/access/hook-worker.edge.ts',
     vars: { ACCESS_LEASE_MS },

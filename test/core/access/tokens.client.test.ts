@@ -205,9 +205,7 @@ it('a spectator receives messages, but cannot send or publish presence, even wit
   expect(stage.peers.map(({ presence }) => presence)).toEqual([{}])
 })
 
-it('an expiring token is renewed without reconnecting, and a member that cannot get a new token is removed', {
-  tags: ['slow'],
-}, async () => {
+it('an expiring token is renewed without reconnecting, and a member that cannot get a new token is removed', async () => {
   let tokens = 0
   const token = () => {
     tokens++
@@ -247,9 +245,7 @@ it('room passwords work together with tokens', async () => {
   expect(await codeOf(join('eve', 'wrong'))).toBe('wrong-password')
 })
 
-it('a member is shown as reconnecting, not as having left, if its token endpoint is down when its access expires', {
-  tags: ['slow'],
-}, async () => {
+it('a member is shown as reconnecting, not as having left, if its token endpoint is down when its access expires', async () => {
   let isDown = false
   const token = () => (isDown ? Promise.reject(new Error('status 502')) : withAccessFor(2_000).token())
   const watcher = await (await openClient(edge.url, withAccess({}))).join(newRoom())

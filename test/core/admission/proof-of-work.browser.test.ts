@@ -1,8 +1,6 @@
 // Tests proof of work in real Chromium. The solver runs in a Web Worker, or on the main thread if Web Workers are forbidden. In both cases
 // the page must keep painting, and aborting must stop the solver immediately.
 
-// @module-tag slow
-
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import type * as Solver from '../../../client/core/edge/proof-of-work.ts'

@@ -1,6 +1,7 @@
 // Tests that random input neither throws nor obtains a pass, and that the solver’s SHA-256 agrees with the platform’s.
 
 import fc from 'fast-check'
+import { cases } from '../../support/cases.ts'
 import { expect, it } from 'vitest'
 import {
   ADMISSION_REFUSALS,
@@ -107,7 +108,7 @@ it('the platform’s SHA-256 accepts the nonces that our solver finds', async ()
         if (bits === 10) expect(await isValidProofOfWork(hash, proven, elsewhere, proofOfWork)).toBe(false)
       },
     ),
-    { numRuns: 30 },
+    { numRuns: cases(30) },
   )
 })
 

@@ -39,9 +39,7 @@ async function openPage(): Promise<Page> {
   return page
 }
 
-it('the other page sees cursor movement within 50 ms, and always gets the last position', {
-  tags: ['slow'],
-}, async () => {
+it('the other page sees cursor movement within 50 ms, and always gets the last position', async () => {
   const [ada, bob] = [await openPage(), await openPage()]
   await bob.waitForFunction(() => cursors.peers[0]?.via === 'direct', undefined, { timeout: 30_000 })
   const seeing = bob.evaluate(

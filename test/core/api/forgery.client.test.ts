@@ -37,9 +37,7 @@ async function rewrite(key: AeadKey, nonce: Uint8Array, aad: Uint8Array, sealed:
   return key.seal(nonce, aad, new Uint8Array(text))
 }
 
-it('a member and the edge together cannot forge the broadcasts or the presence of another member', {
-  tags: ['slow'],
-}, async () => {
+it('a member and the edge together cannot forge the broadcasts or the presence of another member', async () => {
   const people = Array.from({ length: SMALL_ROOM_PEERS_MAX + 1 }, () => ({ vote: 'none' }))
   const { name, clients, rooms } = await openRoom<{ vote: string }>(edge.url, people)
   const [ada, bob, eve] = (clients as Waypost[]).map(clientOf)

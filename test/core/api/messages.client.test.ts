@@ -132,7 +132,6 @@ describe('a message', () => {
   })
 
   it('is refused when the send queue is full, and all queued sends settle when the client closes', {
-    tags: ['slow'],
     timeout: 180_000, // Filling the real queue takes seconds of CPU time, which a busy machine stretches many times over.
   }, async () => {
     const { ada, clients } = await pair()

@@ -83,9 +83,7 @@ describe('a client that connects while the edge is unreachable', () => {
     expect(await readMail('bob', alice)).toEqual(['from the train', 'the last'])
   })
 
-  it('stores unsent mail when it closes, and the next client with that identity sends it once and in order', {
-    tags: ['slow'],
-  }, async () => {
+  it('stores unsent mail when it closes, and the next client with that identity sends it once and in order', async () => {
     const bob = await createIdentity('bob')
     await createIdentity('alice')
     await edge.kill()

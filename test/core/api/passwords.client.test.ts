@@ -131,9 +131,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     },
   )
 
-  it('make join() time out if an existing member never answers the password challenge', {
-    tags: ['slow'],
-  }, async () => {
+  it('make join() time out if an existing member never answers the password challenge', async () => {
     const name = newRoom()
     const silent = await attack(name)
     const waypost = await openClient(edge.url)
@@ -162,9 +160,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     })
   })
 
-  it('prevent a peer that is linked through another room from sending or receiving the protected room’s messages', {
-    tags: ['slow'],
-  }, async () => {
+  it('prevent a peer that is linked through another room from sending or receiving the protected room’s messages', async () => {
     const { clients, rooms } = await openRoom(edge.url, [{}, {}])
     const [ada, eve] = clients as [Waypost, Waypost]
     const name = newRoom()
@@ -204,9 +200,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     expect((await clients[0]!.join(other.name)).peers).toEqual([])
   })
 
-  it('work in a large room with presence and broadcasts, and refuse a peer without the password', {
-    tags: ['slow'],
-  }, async () => {
+  it('work in a large room with presence and broadcasts, and refuse a peer without the password', async () => {
     const name = newRoom()
     const names = [...'abcdefghijklmnopqrstuvwxyz'].slice(0, SMALL_ROOM_PEERS_MAX)
     const inboxes: unknown[][] = []
@@ -230,9 +224,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
   })
 })
 
-it('a peer that is linked only by a feature cannot deliver messages, broadcasts or streams to the application', {
-  tags: ['slow'],
-}, async () => {
+it('a peer that is linked only by a feature cannot deliver messages, broadcasts or streams to the application', async () => {
   const name = newRoom()
   const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
   const inbox = inboxOf(ada)

@@ -97,9 +97,7 @@ describe('a process that uses the client', () => {
     expect(['peer-unreachable', 'closed']).toContain(lines[0])
   })
 
-  it('can close its client immediately and exit, even if the edge does not respond', {
-    tags: ['slow'],
-  }, async () => {
+  it('can close its client immediately and exit, even if the edge does not respond', async () => {
     const proxy = await FlakyProxy.before(edge.port)
     proxies.push(proxy)
     const { lines, ended, endInput } = program(
@@ -148,7 +146,6 @@ describe('a process that uses the client', () => {
 
 describe('an unmodified partysocket', () => {
   it('can join a room as a visible member, exchange keep-alive pings, and reconnect as the same member', {
-    tags: ['slow'],
     timeout: 20_000,
   }, async () => {
     const name = newRoom()

@@ -134,9 +134,7 @@ describe('a room', () => {
     }
   })
 
-  it('lets 16 peers that join at once see each other and receive all messages', {
-    tags: ['slow'],
-  }, async () => {
+  it('lets 16 peers that join at once see each other and receive all messages', async () => {
     const name = newRoom()
     const clients = await Promise.all(Array.from({ length: 16 }, () => openClient(edge.url)))
     const rooms = await Promise.all(clients.map((waypost) => waypost.join(name)))

@@ -97,9 +97,7 @@ describe('an incomplete file', () => {
     stop()
   }
 
-  it('is offered again to a receiver that reloads, which continues where it stopped', {
-    tags: ['slow'],
-  }, async () => {
+  it('is offered again to a receiver that reloads, which continues where it stopped', async () => {
     const load = pages()
     const [bob, ada] = [await load('bob'), await load('ada')]
     const sending = ada.room
@@ -123,9 +121,7 @@ describe('an incomplete file', () => {
     await sending
   })
 
-  it('is continued only by the same contents from the same sender, and is deleted once complete', {
-    tags: ['slow'],
-  }, async () => {
+  it('is continued only by the same contents from the same sender, and is deleted once complete', async () => {
     const load = pages()
     const [bob, ada, eve] = [await load('bob'), await load('ada'), await load('eve')]
     const offer = async (from: Room, contents: Uint8Array<ArrayBuffer>) => {
@@ -265,7 +261,7 @@ describe('a file or stream transfer', () => {
     })
   })
 
-  it('completes even if the receiver reconnects in the middle of it', { tags: ['slow'] }, async () => {
+  it('completes even if the receiver reconnects in the middle of it', async () => {
     const proxy = await FlakyProxy.before(Number(new URL(edge.url).port))
     onTestFinished(() => proxy.close())
     const [sender, receiver, name] = [await openClient(edge.url), await openClient(proxy.url), newRoom()]

@@ -1,6 +1,7 @@
 // Tests that application values survive encoding unchanged, and that malicious bytes are rejected safely.
 
 import fc from 'fast-check'
+import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { WireError } from '../../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
@@ -189,7 +190,7 @@ describe('untrusted input', () => {
           expect(error).toBeInstanceOf(WireError)
         }
       }),
-      { numRuns: 2_000 },
+      { numRuns: cases(2_000) },
     )
     expect(({} as { isAdmin?: boolean }).isAdmin).toBeUndefined()
   })

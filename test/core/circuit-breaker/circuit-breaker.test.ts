@@ -1,6 +1,7 @@
 // Tests when the circuit breaker opens, which calls it allows while it is open, and when it closes again. The tests control the clock.
 
 import fc from 'fast-check'
+import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import {
   BREAKER,
@@ -289,6 +290,6 @@ it('a breaker recovers after any sequence of calls, allows one probe at a time, 
       }
       expect(breaker.state).toBe('closed')
     }),
-    { numRuns: 500 },
+    { numRuns: cases(500) },
   )
 })

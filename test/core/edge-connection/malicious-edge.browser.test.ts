@@ -1,8 +1,6 @@
 // Tests clients against a malicious edge that diverts WebRTC connections, repeats, reorders and misdelivers messages, and lies about the
 // members of a room. Links are encrypted end to end, so the edge cannot read or change a message.
 
-// @module-tag slow
-
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { openAccomplice, order, startMaliciousEdge } from '../../support/accomplice/malicious-edge.ts'

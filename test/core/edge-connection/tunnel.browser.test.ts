@@ -33,9 +33,7 @@ async function openInsideAndOutside() {
   return { name, inside, outside, rooms }
 }
 
-it('two pages behind a proxy can chat through the tunnel and connect directly, and one notices when the other crashes', {
-  tags: ['slow'],
-}, async () => {
+it('two pages behind a proxy can chat through the tunnel and connect directly, and one notices when the other crashes', async () => {
   const [alice, bob] = await openPair(browser, proxy.url)
   await alice.sends('hello')
   await bob.receives('hello')
@@ -51,9 +49,7 @@ it('two pages behind a proxy can chat through the tunnel and connect directly, a
   await browser.closePages()
 })
 
-it('a page that uses the tunnel leaves its room at once when it navigates away', {
-  tags: ['slow'],
-}, async () => {
+it('a page that uses the tunnel leaves its room at once when it navigates away', async () => {
   const [alice, bob] = await openPair(browser, proxy.url, { relayOnly: true })
   await bob.sends('hello', { to: alice })
   await bob.page.goto('about:blank')
@@ -61,9 +57,7 @@ it('a page that uses the tunnel leaves its room at once when it navigates away',
   await browser.closePages()
 })
 
-it('the tunnel carries large messages in both directions, and loses none if the proxy cuts the connection', {
-  tags: ['slow'],
-}, async () => {
+it('the tunnel carries large messages in both directions, and loses none if the proxy cuts the connection', async () => {
   const { inside, outside, rooms } = await openInsideAndOutside()
   expect([inside.status().transport, outside.status().transport]).toEqual(['http', 'websocket'])
   const messages = [new Uint8Array(600_000).map((_, i) => i * 7), 'größer', ...Array(20).keys()]
@@ -93,9 +87,7 @@ it('the client switches from the tunnel back to WebSockets once the network allo
   expect(inside.status()).toMatchObject({ online: true, transport: 'websocket' })
 })
 
-it('the client uses the tunnel instead of failing over to another edge if the proxy never answers WebSocket upgrades', {
-  tags: ['slow'],
-}, async () => {
+it('the client uses the tunnel instead of failing over to another edge if the proxy never answers WebSocket upgrades', async () => {
   proxy.upgrades = 'ignores'
   const waypost = await openClient([proxy.url, edge.url])
   await waypost.join(newRoom())

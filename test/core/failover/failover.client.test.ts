@@ -76,7 +76,6 @@ describe('two edges', () => {
   })
 
   it('let rooms and links fail over to the second, and return to the first', {
-    tags: ['slow'],
     timeout: 150_000,
   }, async () => {
     const [alice, bob] = await Promise.all([openClient(both()), openClient(both())])
@@ -112,7 +111,6 @@ describe('two edges', () => {
   })
 
   it('deliver each mail message once, even if some were sent through each edge', {
-    tags: ['slow'],
     timeout: 150_000,
   }, async () => {
     const [alice, bob] = [await openClient(both(), as('alice')), await openClient(both(), as('bob'))]
@@ -144,9 +142,7 @@ describe('two edges', () => {
 })
 
 describe('discovered edges', () => {
-  it('are used by a persistent identity when its configured edges do not respond, unless relayOnly is set', {
-    tags: ['slow'],
-  }, async () => {
+  it('are used by a persistent identity when its configured edges do not respond, unless relayOnly is set', async () => {
     const relays = JSON.stringify([{ url: first.url }, { url: second.url }])
     await first.restart({ EDGES: relays })
     const asked = vi.spyOn(Edge.prototype, 'refreshInfo')

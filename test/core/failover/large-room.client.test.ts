@@ -4,7 +4,7 @@
 import { expect, it } from 'vitest'
 import { Crowd } from './crowd.ts'
 
-it('a room with twelve members loses no broadcasts when its edge freezes', { tags: ['slow'] }, async () => {
+it('a room with twelve members loses no broadcasts when its edge freezes', async () => {
   const crowd = await Crowd.start(16)
   crowd.talk()
   process.kill(crowd.first.pid, 'SIGSTOP')

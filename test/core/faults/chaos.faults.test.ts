@@ -1,8 +1,6 @@
 // Eight clients send messages to each other while their networks fail at random and the edge restarts. All acknowledged messages must
 // arrive once and in order, and at the end all clients must see each other.
 
-// @module-tag slow
-
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { connect, type Room, type Waypost, WaypostError } from '../../../client/index.ts'
 import { FlakyProxy } from '../../support/flaky-proxy.ts'

@@ -62,9 +62,7 @@ describe('a peer whose network goes silent', () => {
     return tookMs
   }
 
-  it('is shown as reconnecting within 45 s, or sooner with a lower PRESENCE_TIMEOUT_MS, is later removed, and has its presence again when it returns', {
-    tags: ['slow'],
-  }, async () => {
+  it('is shown as reconnecting within 45 s, or sooner with a lower PRESENCE_TIMEOUT_MS, is later removed, and has its presence again when it returns', async () => {
     const [byDefault, configured] = await Promise.all([
       measure(edges[0]),
       measure(edges[1], { comesBack: true }),
@@ -78,9 +76,7 @@ describe('a peer whose network goes silent', () => {
 })
 
 describe('a client whose network fails', () => {
-  it('reconnects as the same peer, both after its connection is cut and after its network goes silent', {
-    tags: ['slow'],
-  }, async () => {
+  it('reconnects as the same peer, both after its connection is cut and after its network goes silent', async () => {
     const proxy = await FlakyProxy.before(edges[0].port)
     const name = newRoom()
     const alice = await join(edges[0].url, name)

@@ -4,7 +4,7 @@
 import { expect, it } from 'vitest'
 import { flood } from './flood.ts'
 
-it('a flooded edge serves honest clients, and refuses the flood', { tags: ['slow'] }, async () => {
+it('a flooded edge serves honest clients, and refuses the flood', async () => {
   const terms = { people: 40, connections: 200, perSecond: 40, calmMs: 2_000, floodMs: 5_000 }
   const { before, during, after, hostile } = await flood(terms)
   for (const { asked, answeredShare, closed } of [before, during, after]) {

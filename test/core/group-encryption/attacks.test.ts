@@ -2,6 +2,7 @@
 // modify, replay and withhold them.
 
 import fc from 'fast-check'
+import { cases } from '../../support/cases.ts'
 import { beforeAll, describe, expect, it, vi } from 'vitest'
 import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -384,7 +385,7 @@ describe('fuzzing', () => {
           await bob.waits(50)
         },
       ),
-      { numRuns: 500 },
+      { numRuns: cases(500) },
     )
     expect(bob.said.filter((said) => said === 'hello')).toEqual([])
     const carol = members[2]

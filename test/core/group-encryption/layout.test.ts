@@ -1,6 +1,7 @@
 // Tests the formats and the padding of broadcasts. Each message must have exactly one valid encoding.
 
 import fc from 'fast-check'
+import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import {
   CLASSES,
@@ -67,7 +68,7 @@ describe('a broadcast frame', () => {
         const sealed = new Uint8Array(size + 16 + 64).fill(3)
         expect(readFrame(writeFrame({ id, counter }, sealed))).toEqual({ id, counter, sealed })
       }),
-      { numRuns: 50 },
+      { numRuns: cases(50) },
     )
   })
 
@@ -94,7 +95,7 @@ describe('a service message', () => {
         const bytes = writeService(tag, kind, { id, counter }, bodies[kind])
         expect(readService(bytes)).toEqual({ kind, tag, id, counter, body: bodies[kind] })
       }),
-      { numRuns: 50 },
+      { numRuns: cases(50) },
     )
   })
 

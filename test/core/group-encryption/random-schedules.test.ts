@@ -7,6 +7,7 @@
 // members that still receive frames, and a new member that gets all frames at the end.
 
 import fc from 'fast-check'
+import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { BROADCAST_HELD_MS } from '../../../protocol/core/group-encryption/limits.ts'
 import { expectReleased } from '../../support/released.ts'
@@ -293,7 +294,7 @@ describe('random schedules', () => {
         delivered += expectComplete(course)
         await expectNothingForNewcomers(course)
       }),
-      { numRuns: 80 },
+      { numRuns: cases(80) },
     )
     // The check uses the average per run, because a busy machine completes fewer runs.
     expect(delivered / runs).toBeGreaterThan(5)
@@ -319,7 +320,7 @@ describe('random schedules', () => {
         }
         await expectNothingForNewcomers(course)
       }),
-      { numRuns: 80 },
+      { numRuns: cases(80) },
     )
     expect(heard / runs).toBeGreaterThan(5)
   })

@@ -1,8 +1,6 @@
 // Tests identities in Chromium: across reloads, in two tabs and in another browser. Also checks what a script in the page can read from
 // IndexedDB.
 
-// @module-tag slow
-
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'

@@ -88,7 +88,7 @@ describe('an identity', () => {
 })
 
 describe('several processes', () => {
-  it('can use the same identity', { tags: ['slow'] }, async () => {
+  it('can use the same identity', async () => {
     const source = `const { id } = await connect(url, { identity: 'alice', directory })
       say(id)
       setInterval(() => {}, 1_000)`
@@ -120,7 +120,7 @@ describe('several processes', () => {
 })
 
 describe('a passphrase', () => {
-  it('is required to open an identity that was created with it', { tags: ['slow'] }, async () => {
+  it('is required to open an identity that was created with it', async () => {
     const { id } = await create('alice', 'correct horse')
     expect(await here().list()).toEqual([{ name: 'alice', id, locked: true }])
     expect(await codeOf(openClient(url, as('alice')))).toBe('identity-locked')
@@ -138,9 +138,7 @@ describe('a passphrase', () => {
 })
 
 describe('a backup', () => {
-  it('transfers an identity to another folder, under a new name and passphrase', {
-    tags: ['slow'],
-  }, async () => {
+  it('transfers an identity to another folder, under a new name and passphrase', async () => {
     const there = identitiesIn(join(directory, 'elsewhere'))
     const { id } = await create('alice')
     const backup = await here().export('alice', 'of the backup')
@@ -151,9 +149,7 @@ describe('a backup', () => {
     expect((await openClient(url, bob)).id).toBe(id)
   })
 
-  it('of a locked identity can be exported only with that identity’s passphrase', {
-    tags: ['slow'],
-  }, async () => {
+  it('of a locked identity can be exported only with that identity’s passphrase', async () => {
     const { id } = await create('alice', 'of alice')
     expect(await codeOf(here().export('alice', 'of the backup'))).toBe('identity-locked')
     expect(await codeOf(here().export('alice', 'p', { unlock: 'of the backup' }))).toBe('wrong-passphrase')

@@ -16,9 +16,7 @@ const connectIn = (page: Page) =>
     globalThis.reason = new Promise((resolve) => waypost.on('close', (error) => resolve(error.code)))
   })()`)
 
-it('signing out while offline closes every tab, and leaves no database behind', {
-  tags: ['slow'],
-}, async () => {
+it('signing out while offline closes every tab, and leaves no database behind', async () => {
   const one = await browser.page()
   const two = await browser.tabBeside(one)
   await Promise.all([connectIn(one), connectIn(two)])

@@ -1,8 +1,6 @@
 // The storage of identities in a real browser. Runs the checks of storage-suite.ts in a page, and
 // tests what only IndexedDB does: a full disk, a deleted database, and a tab that crashes.
 
-// @module-tag slow
-
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { TestBrowser } from '../../support/browser.ts'

@@ -42,7 +42,6 @@ describe('a process that is killed while it commits', () => {
   }
 
   it('loses no acknowledged commit, and applies the pending one atomically', {
-    tags: ['slow'],
     timeout: 600_000,
   }, async () => {
     await create('alice')

@@ -3,6 +3,7 @@
 // -- core --links` runs any number.
 
 import { readFileSync } from 'node:fs'
+import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { FAILING_SEEDS, KINDS, type Kind, playSchedule } from '../../sim/kinds.ts'
 import { roomsSchedule } from '../../sim/rooms-schedule.ts'
@@ -10,7 +11,7 @@ import { type ScheduleResult, schedule } from '../../sim/schedule.ts'
 
 const FAILED: Record<Kind, readonly number[]> = JSON.parse(readFileSync(FAILING_SEEDS, 'utf8'))
 const AGAIN = KINDS.flatMap((kind) => FAILED[kind].map((seed) => [kind, seed] as const))
-const SCHEDULES = 120
+const SCHEDULES = cases(120, 40)
 
 describe('schedules that once failed', () => {
   it.each(AGAIN)('pass with kind %s and seed %i', async (kind, seed) => {

@@ -2,6 +2,7 @@
 // limits, loop, throw, or report unsent messages as delivered.
 
 import fc from 'fast-check'
+import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { KIB, MIB } from '../../../protocol/core/base/units.ts'
 import {
@@ -246,7 +247,7 @@ describe('random frames', () => {
           expect(victim.machine.wakeAtMs ?? Number.POSITIVE_INFINITY).toBeGreaterThan(victim.nowMs)
         }
       }),
-      { numRuns: 300 },
+      { numRuns: cases(300) },
     )
   })
 })

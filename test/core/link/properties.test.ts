@@ -3,6 +3,7 @@
 // senders cancel messages.
 
 import fc from 'fast-check'
+import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import { LINK_MESSAGE_BYTES_MAX, LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
@@ -201,7 +202,7 @@ describe('two links', () => {
           story.expectReleased()
         },
       ),
-      { numRuns: 300 },
+      { numRuns: cases(300) },
     )
   }, 60_000)
 
@@ -227,7 +228,7 @@ describe('two links', () => {
           story.expectReleased()
         },
       ),
-      { numRuns: 50 },
+      { numRuns: cases(50) },
     )
   }, 60_000)
 })

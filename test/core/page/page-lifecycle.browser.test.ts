@@ -25,9 +25,7 @@ afterAll(async () => {
 })
 
 describe('a page', () => {
-  it('is shown as reconnecting while the computer sleeps, and receives the missed messages after waking', {
-    tags: ['slow'],
-  }, async () => {
+  it('is shown as reconnecting while the computer sleeps, and receives the missed messages after waking', async () => {
     const laptop = await TestBrowser.launch({ webrtcBlocked: true, ownProcess: true })
     try {
       const [alice, bob] = await Promise.all([PageClient.open(browser), PageClient.open(laptop)])
@@ -57,7 +55,7 @@ describe('a page', () => {
     await expect.poll(() => alice.events()).toEqual([`join ${bob.id}`, `leave ${bob.id}`])
   })
 
-  it('stays in its room while it is hidden, although its timers do not run', { tags: ['slow'] }, async () => {
+  it('stays in its room while it is hidden, although its timers do not run', async () => {
     const [alice, bob] = await openPair(browser, edge.url)
     await bob.page.evaluate(() => {
       // Simulates the strictest throttling that a browser applies to a tab that stays hidden.

@@ -68,7 +68,7 @@ it('a page requests its JavaScript cryptography without waiting for the code tha
   await expect.poll(() => requested.join()).toContain('cryptography')
 })
 
-it('each call names the API that it needs and the browser lacks', { tags: ['slow'] }, async () => {
+it('each call names the API that it needs and the browser lacks', async () => {
   const page = await browser.page()
   const connecting = `sdk.connect('${edge.url}')`
   const withIdentity = `sdk.connect('${edge.url}', { identity: 'ada' })`

@@ -17,7 +17,7 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-it('a reloaded page has the same id and pass, and reaches its peers again', { tags: ['slow'] }, async () => {
+it('a reloaded page has the same id and pass, and reaches its peers again', async () => {
   const [alice, bob] = await Promise.all([PageClient.open(browser), PageClient.open(browser)])
   await alice.joins(edge.url, 'return', { identity: 'alice' })
   await bob.joins(edge.url, 'return')

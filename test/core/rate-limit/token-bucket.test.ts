@@ -1,6 +1,7 @@
 // Compares the token bucket with the textbook model, in which a token count refills at a fixed rate up to the burst size.
 
 import fc from 'fast-check'
+import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { FULL, type Rate, take } from '../../../protocol/core/base/token-bucket.ts'
 
@@ -31,7 +32,7 @@ describe('the token bucket', () => {
           level -= cost
         }
       }),
-      { numRuns: 1_000 },
+      { numRuns: cases(1_000) },
     )
   })
 
@@ -53,7 +54,7 @@ describe('the token bucket', () => {
           expect(take(paidUntilMs, rate, cost, nowMs + retryAfterMs - 1.01).ok).toBe(false)
         }
       }),
-      { numRuns: 1_000 },
+      { numRuns: cases(1_000) },
     )
   })
 

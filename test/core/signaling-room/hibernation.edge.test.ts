@@ -105,7 +105,6 @@ describe('hibernation', () => {
   })
 
   it('does not change what members observe in random conversations', {
-    tags: ['slow'],
     timeout: 180_000,
   }, async () => {
     const conversations = fc.sample(fc.array(step, { minLength: 25, maxLength: 25 }), {

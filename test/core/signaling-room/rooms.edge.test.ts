@@ -126,7 +126,6 @@ describe('a room with fifty members', () => {
 
 describe('a room with hundreds of members', () => {
   it('sends its roster in parts, and delivers broadcasts and leave events to every member', {
-    tags: ['slow'],
     timeout: 180_000,
   }, async () => {
     // The members do not ping, and a busy machine may need longer than the usual presence timeout.

@@ -2,6 +2,7 @@
 // its limits, throw, or reply endlessly.
 
 import fc from 'fast-check'
+import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { Writer } from '../../../protocol/core/base/bytes.ts'
 import {
@@ -257,7 +258,7 @@ describe('invalid messages', () => {
           expect(victim.machine.heldBytes(stream).unread).toBeLessThanOrEqual(STREAM_WINDOW_BYTES_MIN)
         }
       }),
-      { numRuns: 500 },
+      { numRuns: cases(500) },
     )
   })
 })

@@ -1,8 +1,6 @@
 // Tests one long stream between two pages. During the transfer, the direct path breaks five times and the edge
 // restarts once.
 
-// @module-tag slow
-
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../../support/browser.ts'
 import { LocalEdge } from '../../support/local-edge.ts'

@@ -195,9 +195,7 @@ describe('with many streams', () => {
     expect(b.drops).toEqual([])
   })
 
-  it('streams share the link equally by bytes, whatever the size of their writes', {
-    tags: ['slow'],
-  }, () => {
+  it('streams share the link equally by bytes, whatever the size of their writes', () => {
     const large = opened(a)
     const small = opened(a)
     a.writes(large, 12_000_000)

@@ -145,7 +145,7 @@ describe.each(WAYS)('a stream over the $via path', ({ via }) => {
     }
   })
 
-  it('works alongside a thousand other streams', { tags: ['slow'] }, async () => {
+  it('works alongside a thousand other streams', async () => {
     const before = (await alice.report()).links[0]?.streams // earlier tests left some streams half-open
     const texts = Array.from({ length: 1_000 }, (_, i) => `hello ${i}`)
     expect(await echoes(texts)).toEqual(texts)
@@ -167,7 +167,7 @@ it('ends with an error as soon as a directly connected peer closes', async () =>
   expect(performance.now() - beganAtMs).toBeLessThan(DEPARTED_GRACE_MS / 2)
 })
 
-it('a stream ends with an error when the peer’s page crashes', { tags: ['slow'] }, async () => {
+it('a stream ends with an error when the peer’s page crashes', async () => {
   // Tests both paths at once, because the client waits some time for a lost peer to return.
   const ends = await Promise.all(
     WAYS.map(async ({ via }) => {

@@ -1,8 +1,6 @@
 // Tests many large messages between two pages. They must arrive intact, use bounded memory, and be throttled to the speed of the
 // listener.
 
-// @module-tag slow
-
 import type { Page } from 'playwright-core'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'

@@ -2,6 +2,7 @@
 // what was encoded, and that all other bytes give a WireError.
 
 import { readFileSync } from 'node:fs'
+import { cases } from '../../support/cases.ts'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { WireError, Writer } from '../../../protocol/core/base/bytes.ts'
@@ -146,7 +147,7 @@ describe('a streams message', () => {
           expect(toHex(encoded(decodeStreams(bytes)))).toBe(toHex(bytes))
         },
       ),
-      { numRuns: 1_000 },
+      { numRuns: cases(1_000) },
     )
   })
 })

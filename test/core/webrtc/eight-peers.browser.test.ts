@@ -1,7 +1,5 @@
 // Tests eight pages in one room. The edge is killed and restarted, and one page crashes.
 
-// @module-tag slow
-
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { TestBrowser } from '../../support/browser.ts'
 import { LocalEdge } from '../../support/local-edge.ts'

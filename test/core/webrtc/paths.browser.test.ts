@@ -66,9 +66,7 @@ async function expectCounted(bob: PageClient, stop: () => Promise<number>): Prom
 }
 
 describe('a direct path', () => {
-  it('is replaced by the relay while it is silent, and used again when it works', {
-    tags: ['slow'],
-  }, async () => {
+  it('is replaced by the relay while it is silent, and used again when it works', async () => {
     const [alice, bob] = await openDirectPair()
     const stop = await startCounting(alice, bob)
     await bob.receives(10)
@@ -81,9 +79,7 @@ describe('a direct path', () => {
     await expectCounted(bob, stop)
   })
 
-  it('is replaced by the faster relay while it is slow, and used again when it is fast', {
-    tags: ['slow'],
-  }, async () => {
+  it('is replaced by the faster relay while it is slow, and used again when it is fast', async () => {
     const [alice, bob] = await openDirectPair()
     const stop = await startCounting(alice, bob)
     // This test uses no datagrams or streams, so a single delay queue is enough to preserve the order.
@@ -104,7 +100,7 @@ describe('a direct path', () => {
     await expectCounted(bob, stop)
   })
 
-  it('is opened again after it has closed', { tags: ['slow'] }, async () => {
+  it('is opened again after it has closed', async () => {
     const [alice, bob] = await openDirectPair()
     const stop = await startCounting(alice, bob)
     await bob.receives(10)
@@ -124,9 +120,7 @@ describe('a direct path', () => {
     await expectCounted(bob, stop)
   })
 
-  it('keeps working while the edge is unreachable, and the client rejoins the room afterwards', {
-    tags: ['slow'],
-  }, async () => {
+  it('keeps working while the edge is unreachable, and the client rejoins the room afterwards', async () => {
     const [alice, bob] = await openDirectPair()
     const before = await alice.events() // The change to the direct path has caused an `update`.
     await goesOffline(alice.page)

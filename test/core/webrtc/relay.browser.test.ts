@@ -38,7 +38,7 @@ it('pages without WebRTC send everything through the relay', async () => {
 })
 
 // Chromium takes about twenty seconds to give up on a direct connection.
-it('pages without WebRTC report why they have no direct connection', { tags: ['slow'] }, async () => {
+it('pages without WebRTC report why they have no direct connection', async () => {
   const [alice, bob] = await openPair(browser, edge.url)
   await alice.sends('hello', { to: bob })
   const notDirect = () => bob.page.evaluate(() => tab.waypost.status().links[0]?.notDirect)

@@ -1,8 +1,6 @@
 // Tests two pages that can connect only through a TURN server. The server is a real coturn, and the edge's credentials expire during
 // the test. Some tests do not need coturn.
 
-// @module-tag slow
-
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { needs } from '../../support/requirements.ts'
 import type { ConnectOptions } from '../../../client/index.ts'
@@ -181,9 +179,7 @@ describe('with a real TURN server', needs('coturn'), () => {
     expect(asked()).toBe(2)
   })
 
-  it('with several servers, the peers move to the one that they measure as fastest', {
-    tags: ['slow'],
-  }, async () => {
+  it('with several servers, the peers move to the one that they measure as fastest', async () => {
     // The fast server has the lowest score, so the first connection uses a slow one.
     using one = await slowUdp('127.0.0.2', turn.port, 100)
     using other = await slowUdp('127.0.0.3', turn.port, 100)
@@ -229,9 +225,7 @@ describe('without TURN', () => {
     expect((await alice.report()).turn).toBeUndefined()
   })
 
-  it('if UDP is blocked, peers give up the direct attempt unless they have the same public address', {
-    tags: ['slow'],
-  }, async () => {
+  it('if UDP is blocked, peers give up the direct attempt unless they have the same public address', async () => {
     const stun = await StunServer.start('silent')
     onTestFinished(() => stun.stop())
     const vars = { ICE_SERVERS: JSON.stringify([{ urls: stun.url }]) }

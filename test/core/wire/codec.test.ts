@@ -2,6 +2,7 @@
 // WireError.
 
 import fc from 'fast-check'
+import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { concat, WireError } from '../../../protocol/core/base/bytes.ts'
 import { FRAME, type FrameKind, PAYLOAD_AT } from '../../../protocol/core/wire/frame-registry.ts'
@@ -90,7 +91,7 @@ describe.each(KINDS)('%s', (kind) => {
         else expectRefusedOrCanonical(cut)
       }
     }
-    fc.assert(fc.property(frames, cutAnywhere), { numRuns: 50 })
+    fc.assert(fc.property(frames, cutAnywhere), { numRuns: cases(50) })
   })
 
   it('an extended frame is refused, or is another valid frame', () => {
@@ -109,7 +110,7 @@ describe.each(KINDS)('%s', (kind) => {
       bytes[at % bytes.length] = (bytes[at % bytes.length] ?? 0) ^ by
       expectRefusedOrCanonical(bytes)
     }
-    fc.assert(fc.property(frames, fc.nat(), fc.integer({ min: 1, max: 255 }), perturb), { numRuns: 300 })
+    fc.assert(fc.property(frames, fc.nat(), fc.integer({ min: 1, max: 255 }), perturb), { numRuns: cases(300) })
   })
 })
 
@@ -147,7 +148,7 @@ describe('length fields', () => {
 
 describe('decode', () => {
   it('throws only a WireError, for any bytes', () => {
-    fc.assert(fc.property(frameLike, expectRefusedOrCanonical), { numRuns: 5_000 })
+    fc.assert(fc.property(frameLike, expectRefusedOrCanonical), { numRuns: cases(5_000) })
   })
 
   it('refuses each type that is not in the registry', () => {

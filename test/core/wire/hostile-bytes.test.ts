@@ -2,6 +2,7 @@
 // nor modify it. test/fuzz/ applies the same checks to all decoders, with inputs that coverage guides.
 
 import fc from 'fast-check'
+import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -35,7 +36,7 @@ describe.each([
   it('ignores the surrounding bytes, and does not modify its input', async () => {
     await fc.assert(
       fc.asyncProperty(inputs, async (given) => void (await checkDecoder(read, given))),
-      { numRuns: 400 },
+      { numRuns: cases(400) },
     )
   })
 })
@@ -49,7 +50,7 @@ describe('headers from a client', () => {
         const read = fromBase64url(text)
         if (read !== undefined) expect(toBase64url(read)).toBe(text)
       }),
-      { numRuns: 2_000 },
+      { numRuns: cases(2_000) },
     )
   })
 

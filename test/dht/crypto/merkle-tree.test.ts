@@ -2,6 +2,7 @@
 // Further tests try to forge proofs for keys that are not in the tree.
 
 import { createHash } from 'node:crypto'
+import { cases } from '../../support/cases.ts'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { isInTree, treeOf } from '../../../protocol/dht/crypto/merkle-tree.ts'
@@ -140,7 +141,7 @@ it('matches RFC 6962 for any number of keys', () => {
         true,
       )
     }),
-    { numRuns: 60 },
+    { numRuns: cases(60) },
   )
 })
 

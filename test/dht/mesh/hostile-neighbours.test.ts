@@ -165,7 +165,7 @@ class Mob {
 }
 
 describe('mesh node among hostile neighbours', () => {
-  it('survives random messages from its neighbours', { tags: ['slow'] }, () => {
+  it('survives random messages from its neighbours', () => {
     let forwarded = 0
     for (let seed = 1; seed <= 40; seed++) {
       const mob = new Mob(seed)

@@ -1,7 +1,5 @@
 // Tests the mesh between real browsers, where names must still resolve over direct links after the edge is killed.
 
-// @module-tag slow
-
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../../support/browser.ts'
 import { LocalEdge } from '../../support/local-edge.ts'

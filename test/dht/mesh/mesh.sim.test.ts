@@ -13,7 +13,7 @@ const play = (seed: number | string, scenario: string, over: Partial<ExperimentO
   experiment({ ...SCENARIOS[scenario], ...SMALL, seed, ...over })
 
 describe('mesh of a thousand peers', { timeout: 120_000 }, () => {
-  it('finds records while peers come and go', { tags: ['slow'] }, () => {
+  it('finds records while peers come and go', () => {
     const { ours, newestShare, meanLinks, meanCopies, successByTime } = play(1, 'churn')
     expect(ours.lookups).toBeGreaterThan(240)
     expect(ours.successShare).toBeGreaterThanOrEqual(0.99)

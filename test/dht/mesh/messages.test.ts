@@ -1,6 +1,7 @@
 // Tests the mesh's wire format by executing the examples in its README. Every message has exactly one valid encoding.
 
 import { readFileSync } from 'node:fs'
+import { cases } from '../../support/cases.ts'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
@@ -124,7 +125,7 @@ describe('mesh message', () => {
           if (read !== undefined) expect(toHex(encodeMesh(read))).toBe(toHex(bytes))
         },
       ),
-      { numRuns: 1_000 },
+      { numRuns: cases(1_000) },
     )
   })
 

@@ -1,6 +1,7 @@
 // Tests mesh node ids, which need a proof of work and are valid only for one peer and for a limited time.
 
 import fc from 'fast-check'
+import { cases } from '../../support/cases.ts'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { leadingZeros } from '../../../protocol/core/admission/proof-of-work.ts'
 import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
@@ -108,7 +109,7 @@ describe('node id', () => {
       fc.asyncProperty(fc.uint8Array({ maxLength: 8 }), async (proofOfWork) => {
         expect(await placed(ANN, { era: ERA, proofOfWork }, NOW, 32)).toBeUndefined()
       }),
-      { numRuns: 200 },
+      { numRuns: cases(200) },
     )
   })
 

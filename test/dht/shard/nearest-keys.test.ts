@@ -2,6 +2,7 @@
 // outside the prefix. Also checks how many keys the search reads.
 
 import fc from 'fast-check'
+import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import {
   bitsOf,
@@ -57,7 +58,7 @@ describe('nearest-key search', () => {
           )
         },
       ),
-      { numRuns: 500 },
+      { numRuns: cases(500) },
     )
   })
 

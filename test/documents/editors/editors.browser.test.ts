@@ -1,7 +1,5 @@
 // Three devices type into CodeMirror and TipTap with real key events. Each has its own connection to the
 // edge.
-// @module-tag slow
-
 import type { Page } from 'playwright-core'
 import { expect, it, onTestFinished } from 'vitest'
 import { TestBrowser } from '../../support/browser.ts'

@@ -2,6 +2,7 @@
 // input makes decryption throw.
 
 import fc from 'fast-check'
+import { cases } from '../../support/cases.ts'
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { openEnvelope } from '../../../protocol/mail/crypto/decryption.ts'
@@ -229,7 +230,7 @@ describe('envelope decryption', () => {
         expect((await bob.opens(bytes)).kind).toBe('drop')
         expect(unpackSessionRecord(bytes)).toBeUndefined()
       }),
-      { numRuns: 200 },
+      { numRuns: cases(200) },
     )
     for (const envelope of real) expect((await bob.opens(envelope)).kind).toBe('opened')
   }, 30_000)

@@ -2,6 +2,7 @@
 // and restored after each step.
 
 import fc from 'fast-check'
+import { cases } from '../../support/cases.ts'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -171,7 +172,7 @@ describe('an established session', () => {
           for (const one of [alice, bob]) one.restores(one.kept())
         }
       }),
-      { numRuns: 25 },
+      { numRuns: cases(25) },
     )
   }, 60_000)
 })

@@ -2,6 +2,7 @@
 // test.
 
 import { readFileSync } from 'node:fs'
+import { cases } from '../../support/cases.ts'
 import { dirname, join } from 'node:path'
 import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
@@ -303,7 +304,7 @@ describe('prekey verification', () => {
         expect(typeof drawn).toBe('string')
         expect(unpackPrekeys(bytes) === undefined).toBe(true)
       }),
-      { numRuns: 200 },
+      { numRuns: cases(200) },
     )
   })
 })

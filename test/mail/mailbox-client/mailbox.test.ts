@@ -2,6 +2,7 @@
 // delivered once, and deleted after it is acknowledged.
 
 import fc from 'fast-check'
+import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { MAILBOX_HELD_WINDOWS } from '../../../protocol/mail/mailbox-client.ts'
@@ -114,7 +115,7 @@ describe('mailbox client with a real mailbox', () => {
         expectReleased(world.ownerSocket, [{ '#client': ['#heldBytes', '#unsentAcks'] }])
         for (const reason of world.drops.keys()) expect(['duplicate', 'over-window']).toContain(reason)
       }),
-      { numRuns: 300 },
+      { numRuns: cases(300) },
     )
   })
 

@@ -2,6 +2,7 @@
 // starves, whether envelopes are pushed or read in pages.
 
 import fc from 'fast-check'
+import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES, type Priority, PriorityQueue } from '../../../protocol/core/base/priority-queue.ts'
 import { NO_RATE_LIMITS, numberOf, TestMailbox } from './mailbox.ts'
@@ -131,7 +132,7 @@ describe('a mailbox under random events', () => {
           expect(inFlight.length).toBe(Math.min(window, inFlight.length + queue.length))
         }
       }),
-      { numRuns: 300 },
+      { numRuns: cases(300) },
     )
   })
 

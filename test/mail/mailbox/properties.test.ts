@@ -3,6 +3,7 @@
 // No confirmed envelope may be skipped or lost.
 
 import fc from 'fast-check'
+import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES, type Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { expectReleased } from '../../support/released.ts'
@@ -255,14 +256,14 @@ describe('a mailbox under random events', () => {
   it('delivers every stored envelope to the owner unless it expires (invariants 1 to 4)', () => {
     fc.assert(
       fc.property(script(HEALTHY_STEPS), (steps) => dispatch(steps).settle()),
-      { numRuns: 300 },
+      { numRuns: cases(300) },
     )
   })
 
   it('maintains its invariants when the store fails at random (invariant 5)', () => {
     fc.assert(
       fc.property(script(STEPS), (steps) => dispatch(steps).settle()),
-      { numRuns: 300 },
+      { numRuns: cases(300) },
     )
   })
 
@@ -283,7 +284,7 @@ describe('a mailbox under random events', () => {
           expect(sleepy.box.machine.wakeAtMs).toBe(awake.box.machine.wakeAtMs)
         }
       }),
-      { numRuns: 100 },
+      { numRuns: cases(100) },
     )
   })
 
@@ -313,7 +314,7 @@ describe('a mailbox under random events', () => {
         for (const n of box.stored()) expect(read).toContain(n)
         for (const n of envelopes.keys()) if (!taken.has(n)) expect(read).toContain(n)
       }),
-      { numRuns: 300 },
+      { numRuns: cases(300) },
     )
   })
 })

@@ -1,6 +1,4 @@
 // Tests the always-on peer as a hop for private routes.
-//
-// @module-tag slow
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

@@ -30,9 +30,7 @@ afterAll(async () => {
   rmSync(directory, { recursive: true })
 })
 
-it('links to topic subscribers, resumes an accepted hosting request after being killed, and exits cleanly', {
-  tags: ['slow'],
-}, async () => {
+it('links to topic subscribers, resumes an accepted hosting request after being killed, and exits cleanly', async () => {
   using router = await TestRouter.start('pcp', 4_000)
   const [admin, room] = [await openNode(edge.url, { tcp: false }), newRoom()]
   const tasks = ['--topic', 'news', '--room', room, '--admin', admin.id]
@@ -64,9 +62,7 @@ it('reports an invalid option and exits with code 1', async () => {
   expect(peer.output).toContain('--disk-mb must be a number above 0, not "much"')
 })
 
-it('serves content after its owner has left, respects its disk limit, and accepts requests only from admins', {
-  tags: ['slow'],
-}, async () => {
+it('serves content after its owner has left, respects its disk limit, and accepts requests only from admins', async () => {
   const [owner, stranger, room] = [await openNode(edge.url), await openNode(edge.url), newRoom()]
   const options = { identity: 'keeper', directory, rooms: [room], admins: [owner.id], diskMb: 0.5 }
   await using peer = await startPeer(edge.url, options)
@@ -99,7 +95,7 @@ it('serves content after its owner has left, respects its disk limit, and accept
   expect(bytes.equals(await (await openDht(await openNode(edge.url))).get(small))).toBe(true)
 })
 
-it('stops hosting a document that outgrows the disk limit', { tags: ['slow'] }, async () => {
+it('stops hosting a document that outgrows the disk limit', async () => {
   const document = await openDocument(await openNode(edge.url), 'growing')
   const documents = [await document.members.invite('read')]
   await using peer = await startPeer(edge.url, { identity: 'small-disk', directory, documents, diskMb: 0.1 })

@@ -18,7 +18,7 @@ function withNextWireVersion(bundle: string): string {
     .replaceAll(`"waypost.${WIRE_VERSION}"`, `"waypost.${WIRE_VERSION + 1}"`)
 }
 
-it('tells an old client that the edge has become incompatible', { tags: ['slow'] }, async () => {
+it('tells an old client that the edge has become incompatible', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'waypost-wire-version-'))
   const edge = await LocalEdge.start()
   onTestFinished(async () => {

@@ -1,6 +1,7 @@
 // A short run of the whole-client simulation. For a long run, use `npm run test:long -- core --clients 100000`.
 
 import { expect, it } from 'vitest'
+import { cases } from '../../support/cases.ts'
 import { sendFirstMessage } from './crowded-room.ts'
 import { failingSeeds, playClients } from './schedules.ts'
 
@@ -15,26 +16,15 @@ async function violationsOf(seeds: readonly number[]): Promise<string[]> {
 
 const seedsFrom = (first: number, count: number) => Array.from({ length: count }, (_, at) => first + at)
 
-it('upholds the delivery guarantees in 30 random schedules of complete clients', async () => {
-  expect(await violationsOf(seedsFrom(1, 30))).toEqual([])
+it('upholds the delivery guarantees in random schedules', { timeout: 180_000 }, async () => {
+  expect(await violationsOf(seedsFrom(1, cases(230, 30)))).toEqual([])
 })
 
-it('upholds the delivery guarantees in 200 more schedules', {
-  tags: ['slow'],
-  timeout: 180_000,
-}, async () => {
-  expect(await violationsOf(seedsFrom(31, 200))).toEqual([])
-})
-
-it('upholds the delivery guarantees in the schedules that failed in the past', {
-  tags: ['slow'],
-}, async () => {
+it('upholds the delivery guarantees in the schedules that failed in the past', async () => {
   expect(await violationsOf(failingSeeds())).toEqual([])
 })
 
-it('delivers a first message to a large room over a slow uplink without repeating the handshakes', {
-  tags: ['slow'],
-}, async () => {
+it('delivers a first message to a large room over a slow uplink without repeating the handshakes', async () => {
   const members = 40
   const { uploadedBytes, ...result } = await sendFirstMessage({ members, megabitsPerSecond: 0.2 })
   expect(result).toMatchObject({ received: members, errors: [] })
@@ -49,7 +39,7 @@ it('produces the same schedule for the same seed, regardless of earlier runs', a
     return { lines, counts }
   }
   const first: object[] = []
-  for (const seed of seedsFrom(1, 8)) first.push(await traceOf(seed))
-  for (const seed of seedsFrom(1, 8).reverse()) expect(await traceOf(seed)).toEqual(first[seed - 1])
+  for (const seed of seedsFrom(1, cases(8, 2))) first.push(await traceOf(seed))
+  for (const seed of seedsFrom(1, cases(8, 2)).reverse()) expect(await traceOf(seed)).toEqual(first[seed - 1])
   expect(first[0]).not.toEqual(first[1])
 })

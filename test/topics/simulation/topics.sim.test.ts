@@ -45,7 +45,6 @@ it('delivers everything to subscribers that stay during churn, with and without 
 
 it.each([1, 10])(
   'delivers every honest message when %i of 11 peers are hostile',
-  { tags: ['slow'] },
   (of) => {
     expect(hostile({ size: 33, seed, droppers: of / 11 }, 4)).toMatchObject({ ...COMPLETE, messages: 4 })
   },

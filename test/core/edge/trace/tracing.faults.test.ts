@@ -245,9 +245,7 @@ describe('sampling', () => {
 })
 
 describe('a client that disconnects before the response', () => {
-  it('is counted, and its request is no longer shown as in progress', {
-    tags: ['slow'],
-  }, async () => {
+  it('is counted, and its request is no longer shown as in progress', async () => {
     // A service that accepts requests and never answers.
     let asked = 0
     const silent = createServer(() => asked++)

@@ -2,6 +2,7 @@
 // must fail to decrypt.
 
 import { createDecipheriv, createHmac } from 'node:crypto'
+import { cases } from '../../../support/cases.ts'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { Subtle } from '../../../../protocol/core/crypto/subtle-crypto.ts'
@@ -43,7 +44,7 @@ describe('the storage location of a key', () => {
         expect((await one.encryptKey(a)) === (await one.encryptKey(b))).toBe(a === b)
         if (!/^[\d/]*$/.test(a)) expect(await other.encryptKey(a)).not.toBe(await one.encryptKey(a))
       }),
-      { numRuns: 100 },
+      { numRuns: cases(100) },
     )
   })
 
@@ -53,7 +54,7 @@ describe('the storage location of a key', () => {
       fc.asyncProperty(fc.nat(), fc.nat(), async (a, b) => {
         expect((await encryptKey(`log/${a}`)) < (await encryptKey(`log/${b}`))).toBe(a < b)
       }),
-      { numRuns: 100 },
+      { numRuns: cases(100) },
     )
   })
 })

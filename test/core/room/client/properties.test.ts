@@ -3,6 +3,7 @@
 // or on a closed socket, or if the machine loops.
 
 import fc from 'fast-check'
+import { cases } from '../../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
 import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
@@ -161,7 +162,7 @@ describe('the room client', () => {
         const members = [...scene.machine.roster.members()]
         expect(members.map(({ connectionId }) => connectionId).sort()).toEqual([...scene.here].sort())
       }),
-      { numRuns: 1_000 },
+      { numRuns: cases(1_000) },
     )
   }, 60_000)
 
@@ -185,7 +186,7 @@ describe('the room client', () => {
           [...scene.machine.roster.members()].every((known) => scene.machine.canReach(known.connectionId)),
         ).toBe(true)
       }),
-      { numRuns: 500 },
+      { numRuns: cases(500) },
     )
   }, 60_000)
 
@@ -204,7 +205,7 @@ describe('the room client', () => {
         // The client closes each socket at most once.
         expect(new Set(scene.closed).size).toBe(scene.closed.length)
       }),
-      { numRuns: 200 },
+      { numRuns: cases(200) },
     )
   }, 60_000)
 })

@@ -2,6 +2,7 @@
 // that urgent frames do not wait, that the queue is bounded, and that the cost per frame does not grow with its length.
 
 import fc from 'fast-check'
+import { cases } from '../../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { MIB } from '../../../../protocol/core/base/units.ts'
 import { SendQueue } from '../../../../protocol/core/room/client/send-queue.ts'
@@ -118,7 +119,7 @@ describe('the room’s rate limit', () => {
           expectReleased(outgoing, SEND_QUEUE)
         },
       ),
-      { numRuns: 60 },
+      { numRuns: cases(60) },
     )
   }, 60_000)
 

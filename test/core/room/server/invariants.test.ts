@@ -3,6 +3,7 @@
 // views of all members must match the room.
 
 import fc from 'fast-check'
+import { cases } from '../../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import type { RoomConfig } from '../../../../protocol/core/room/server/config.ts'
 import { REFUSALS_PER_SECOND } from '../../../../protocol/core/room/server/limits.ts'
@@ -67,7 +68,7 @@ describe('under random sequences of actions', () => {
         })
         expectFullCapacity(conversation.room)
       }),
-      { numRuns: 300 },
+      { numRuns: cases(300) },
     )
   })
 
@@ -85,7 +86,7 @@ describe('under random sequences of actions', () => {
             expect(person.hears('relay').length).toBe(person.address === address ? 1 : 0)
         }
       }),
-      { numRuns: 200 },
+      { numRuns: cases(200) },
     )
   })
 
@@ -106,7 +107,7 @@ describe('under random sequences of actions', () => {
           expect(answersTo(sender!) - answersBefore!).toBeLessThanOrEqual(frames)
         }
       }),
-      { numRuns: 200 },
+      { numRuns: cases(200) },
     )
   })
 
@@ -124,7 +125,7 @@ describe('under random sequences of actions', () => {
           evicted.effects.length = 0
         }
       }),
-      { numRuns: 150 },
+      { numRuns: cases(150) },
     )
   })
 })

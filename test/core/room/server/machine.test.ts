@@ -79,9 +79,7 @@ describe('a join', () => {
     expectAgreement(room)
   })
 
-  it('to a room of 1,000 returns the whole roster, in frames that each fit into a message', {
-    tags: ['slow'],
-  }, () => {
+  it('to a room of 1,000 returns the whole roster, in frames that each fit into a message', () => {
     const room = new Room()
     const metadata = new Uint8Array(100)
     for (let i = 1; i < ROOM_PEERS_MAX; i++) {

@@ -2,6 +2,7 @@
 // accepted, and the real message must still be accepted afterwards.
 
 import fc from 'fast-check'
+import { cases } from '../../../support/cases.ts'
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Backend, Suite } from '../../../../protocol/core/crypto/suite.ts'
 import { encodeBinding } from '../../../../protocol/core/session/handshake/channel-binding.ts'
@@ -28,7 +29,7 @@ const M3_EDGES = edges(0, 4, 5, 6, 6 + 1952, 5283 - 16, 5283).filter((bit) => bi
 
 const anyBit = (length: number) => fc.integer({ min: 0, max: length * 8 - 1 })
 const within = (bits: readonly number[], length: number) => bits.filter((bit) => bit < length * 8)
-const many = (bits: readonly number[]) => ({ numRuns: 120, examples: bits.map((bit): [number] => [bit]) })
+const many = (bits: readonly number[]) => ({ numRuns: cases(120), examples: bits.map((bit): [number] => [bit]) })
 
 describe('bit flips', () => {
   it('a flipped bit in M1 is detected when the initiator receives the answer', async () => {
@@ -112,7 +113,7 @@ describe('random bytes', () => {
         expect((await joins.receive(bytes, RELAY)).kind).toBe('drop')
         expect((await join?.receive(bytes))?.kind).toBe('drop')
       }),
-      { numRuns: 300 },
+      { numRuns: cases(300) },
     )
   })
 

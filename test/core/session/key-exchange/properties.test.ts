@@ -2,6 +2,7 @@
 // effects are consistent, and it releases everything that it holds.
 
 import fc from 'fast-check'
+import { cases } from '../../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import {
   type KeyExchangeEffect,
@@ -205,7 +206,7 @@ describe('the key exchange machine', () => {
           expect(run.watch.sessions.size).toBeLessThanOrEqual(2)
         }
       }),
-      { numRuns: 3_000 },
+      { numRuns: cases(3_000) },
     )
   })
 
@@ -221,7 +222,7 @@ describe('the key exchange machine', () => {
         expect(run.watch.tasks.size).toBe(0)
         expectReleased(run.machine, KEY_EXCHANGE)
       }),
-      { numRuns: 1_000 },
+      { numRuns: cases(1_000) },
     )
   })
 })

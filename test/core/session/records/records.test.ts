@@ -2,6 +2,7 @@
 // old ones are erased.
 
 import fc from 'fast-check'
+import { cases } from '../../../support/cases.ts'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { type Backend, SIZES, type Suite } from '../../../../protocol/core/crypto/suite.ts'
 import {
@@ -107,7 +108,7 @@ describe('a record', () => {
         for (const channel of [CONTROL, GOSSIP])
           expect((await bob.layer.open(channel, bytes, 0)).kind).toBe('drop')
       }),
-      { numRuns: 300 },
+      { numRuns: cases(300) },
     )
     expect(await bob.hears(await alice.says('still here'))).toBe('still here')
   })
@@ -165,7 +166,7 @@ describe('an unordered channel', () => {
           if (fresh) had.add(sequence)
         }
       }),
-      { numRuns: 500 },
+      { numRuns: cases(500) },
     )
   })
 })

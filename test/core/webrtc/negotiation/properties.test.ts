@@ -2,6 +2,7 @@
 // attempt may have exceeded its timeout. `Pair` throws if a machine loops, or wakes without changing its deadline.
 
 import fc from 'fast-check'
+import { cases } from '../../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import {
   ATTEMPT_RETRY_MAX_MS,
@@ -99,7 +100,7 @@ describe('two peers with unreliable signals', () => {
         expect(pair.bothOpen).toBe(true)
         expectCleanClose(pair)
       }),
-      { numRuns: 500 },
+      { numRuns: cases(500) },
     )
   }, 60_000)
 
@@ -118,7 +119,7 @@ describe('two peers with unreliable signals', () => {
         expect(pair.parties.every(({ machine }) => machine.state.kind !== 'open')).toBe(true)
         expectCleanClose(pair)
       }),
-      { numRuns: 200 },
+      { numRuns: cases(200) },
     )
   }, 60_000)
 
@@ -142,7 +143,7 @@ describe('two peers with unreliable signals', () => {
           expectCleanClose(pair)
         },
       ),
-      { numRuns: 200 },
+      { numRuns: cases(200) },
     )
   }, 60_000)
 })
