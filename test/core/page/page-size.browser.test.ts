@@ -92,7 +92,6 @@ it('the first `sendFile` says to reload the page if a new release has removed it
 })
 
 it('a file arrives although the receiver at first fails to load the code for it', {
-  tags: 'slow',
 }, async () => {
   const [sender, receiver] = await chat.openPair(browser, edge.url)
   await receiver.route(/\/assets\/streams-/, (route) => route.abort())
