@@ -1,6 +1,7 @@
 // Renders the generated parts of docs/benchmarks.md. The page asks for them with a pair of comments, of which the first names the section and
 // the rows that belong in it: `<!-- results edge: mail join -->` … `<!-- end -->`.
 
+import { formatMarkdown } from '../scripts/format/markdown.ts'
 import { type Row, WAYPOST } from './benchmark.ts'
 import { drawChart, type Panel } from './chart.ts'
 import { describeGoal, isMet, summarize, summarizeRatios } from './report.ts'
@@ -95,5 +96,5 @@ export function renderPage(page: string, results: readonly Result[]) {
     files.set(`docs/${image}`, drawChart(description, panels))
     return `${opening}\n\n![${description}](${image})\n\n${lines.join('\n')}\n\n${provenance(rows)}\n\n`
   })
-  return { files: files.set(PAGE, rendered), shown }
+  return { files: files.set(PAGE, formatMarkdown(rendered)), shown }
 }

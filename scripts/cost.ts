@@ -12,6 +12,7 @@ import { parseArgs } from 'node:util'
 import { buildEdge } from './build-edge.ts'
 import { breakdown, type Result, tables } from './cost/report.ts'
 import { type Measurement, SCENARIOS } from './cost/scenarios.ts'
+import { formatMarkdown } from './format/markdown.ts'
 import { root } from './paths.ts'
 
 const { values, positionals } = parseArgs({
@@ -58,8 +59,7 @@ print(`\n${tables(results)}`)
 if (process.argv.length === 2) {
   const path = join(root, 'docs', 'cost.md')
   const recorded = `\n\nMeasured on ${new Date().toISOString().slice(0, 10)}.\n\n${tables(results)}\n\n`
-  writeFileSync(
-    path,
-    readFileSync(path, 'utf8').replace(/(?<=<!-- measured -->).*(?=<!-- end -->)/s, () => recorded),
-  )
+  const section = /(?<=<!-- measured -->).*(?=<!-- end -->)/s
+  const page = readFileSync(path, 'utf8').replace(section, () => recorded)
+  writeFileSync(path, formatMarkdown(page))
 }

@@ -18,7 +18,9 @@ export interface Section {
 
 /** Returns each `## Section` with its entries, which have the form `- [Title](path): summary`. */
 export function sectionsOf(contents: string): Section[] {
-  return contents
+  const unwrapped = contents.replaceAll(/\n +/g, ' ')
+
+  return unwrapped
     .split(/^## /m)
     .slice(1)
     .map((text) => ({

@@ -2,6 +2,7 @@
 // first page that mentions it, and other pages link there.
 
 import { anchorsOf, codeBlock, slugOf } from '../../scripts/docs/markdown.ts'
+import { formatMarkdown } from '../../scripts/format/markdown.ts'
 import { OPTIONAL_FEATURES } from '../../workers/core/optional-features.ts'
 import { type Comment, type Declaration, exportsOf, type Member, withMentions } from './public-api.ts'
 
@@ -211,5 +212,5 @@ export function referencePage(entryPoint: string): string {
     ...(values.length > 1 ? [['| Export | Purpose |', '|---|---|', ...summaries].join('\n')] : []),
     ...declarations.flatMap(([declaration, place]) => section(declaration, place)),
   ]
-  return `${blocks.join('\n\n')}\n`
+  return formatMarkdown(blocks.join('\n\n'))
 }

@@ -4,6 +4,7 @@
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { mapLinks } from '../../scripts/docs/markdown.ts'
+import { formatMarkdown } from '../../scripts/format/markdown.ts'
 import { root } from '../../scripts/paths.ts'
 import { withCore } from '../../workers/core/index.ts'
 import * as features from '../../workers/features.ts'
@@ -107,5 +108,5 @@ function settingsPage(): string {
     SECRETS_INTRO,
     ...all.filter(({ isSecret }) => isSecret).map(entryOf),
   ]
-  return `${blocks.join('\n\n')}\n`
+  return formatMarkdown(blocks.join('\n\n'))
 }

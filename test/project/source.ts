@@ -23,6 +23,7 @@ export interface Import {
 export interface FunctionSpan {
   readonly name: string
   readonly line: number
+  /** The number of lines with code. Blank lines and comments do not count. */
   readonly lines: number
   /** The function that receives this one as an argument, such as `describe` or `it`. */
   readonly callee?: string
@@ -75,7 +76,7 @@ export function lineOf(source: Source, node: Node): number {
 }
 
 function lineAt(source: Source, position: number): number {
-  return source.text.slice(0, position).split('\n').length
+  return source.tree.getLineAndCharacterOfPosition(position).line + 1
 }
 
 /** Returns all modules that a file refers to in imports, re-exports, `import()` and `import('x').Type`. */
@@ -124,7 +125,21 @@ const FUNCTIONS = new Set([
   SyntaxKind.SetAccessor,
 ])
 
+/** Returns the lines of a file, with comments and surrounding white space removed. */
+function codeLinesOf(source: Source): readonly string[] {
+  const lines = source.text.split('\n')
+  for (const comment of commentsOf(source)) {
+    for (const [offset, part] of comment.text.split('\n').entries()) {
+      const index = comment.line - 1 + offset
+      lines[index] = lines[index]!.replace(part, '')
+    }
+  }
+
+  return lines.map((line) => line.trim())
+}
+
 export function functionsOf(source: Source): readonly FunctionSpan[] {
+  const codeLines = codeLinesOf(source)
   const found: FunctionSpan[] = []
   walk(source.tree, (node, ancestors) => {
     if (!FUNCTIONS.has(node.kind)) return
@@ -133,7 +148,7 @@ export function functionsOf(source: Source): readonly FunctionSpan[] {
     const callee =
       parent !== undefined && is.isCallExpression(parent) ? rootName(parent.expression) : undefined
     const name = nameOf(node) ?? nameOf(parent) ?? callee ?? 'anonymous'
-    const lines = lineAt(source, node.end) - line + 1
+    const lines = codeLines.slice(line - 1, lineAt(source, node.end)).filter(Boolean).length
     found.push(callee === undefined ? { name, line, lines } : { name, line, lines, callee })
   })
   return found
