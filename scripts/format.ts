@@ -9,7 +9,7 @@ import { problemsOf, textFiles, wrapFile } from './format/files.ts'
 import { root } from './paths.ts'
 
 /** Stops the formatters with an error if they keep undoing each other's changes. */
-const PASSES_MAX = 5
+const PASSES_MAX = 8
 
 const paths = textFiles()
 

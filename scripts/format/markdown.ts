@@ -26,9 +26,17 @@ const SCRIPT_LANGUAGE = /^(?:[jt]sx?|javascript|typescript)\b/
 
 const dprint = createFromBuffer(readFileSync(getPath()))
 
-export function formatMarkdown(text: string, width = WIDTH): string {
+function wrapProse(text: string, width: number): string {
+  // dprint would join the markers of a VitePress container with its text, so they pass as comments.
+  const fileText = text.replace(/^( *)(:::.*)$/gm, '$1<!--$2-->')
+
   dprint.setConfig({ lineWidth: width }, OPTIONS)
-  const wrapped = dprint.formatText({ filePath: 'page.md', fileText: text })
+  const wrapped = dprint.formatText({ filePath: 'page.md', fileText })
+  return wrapped.replace(/^( *)<!--(:::.*)-->$/gm, '$1$2')
+}
+
+export function formatMarkdown(text: string, width = WIDTH): string {
+  const wrapped = wrapProse(text, width)
 
   return wrapped.replace(CODE_BLOCK, (block, indent, fence, language, body: string) => {
     if (!SCRIPT_LANGUAGE.test(language) || fits(body, width)) {

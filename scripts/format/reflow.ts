@@ -10,10 +10,16 @@ const WORD = /(?:(`+).+?\1|\{@[^}]*\}|\S)+/g
 const SYNTAX = /^(?:[-+*=_#]+$|\d+[.)]$|[@>|]|```|~~~|:::|biome-ignore)/
 
 const LIST_MARKER = /^ *(?:[-*]|\d+[.)]) (?=\S)/
-const DIRECTIVE = /^(?:biome-ignore|@ts-|@vite|@transcript|Stryker |shellcheck )/
+const DIRECTIVE = /^(?:biome-ignore|@ts-|@vite|@transcript|Stryker (?:disable|restore)|shellcheck )/
 
-/** Indented text, aligned columns, a table row, a heading, or a setting that is commented out. */
-const LAID_OUT = /^ |\S {2,}\S|^\||^#+ |^[A-Z ]+$|^[\w.]+ ?= ?\S|^\[[\w.[\]]+\]$/
+/** Indented text, aligned columns, a table row or a heading. */
+const LAID_OUT = /^ |\S {2,}\S|^\||^#+ |^[A-Z ]+$/
+
+/** A setting or a TOML table that is commented out. */
+const SETTING = /^[\w.]+ ?= ?(?:\S+$|["'[{])|^\[[\w.[\]]+\]$/
+
+/** The dashes that extend a section's title to the margin. */
+const RULER = /-{4,}$/
 
 interface Block {
   readonly kind: 'prose' | 'verbatim' | 'example'
@@ -43,7 +49,7 @@ export function reflow(
   return blocksOf(lines).flatMap((block) => {
     const text = block.lines.join('\n')
     if (block.kind === 'verbatim' || fits(text, width)) {
-      return block.lines
+      return block.lines.map((line) => shortenRuler(line, width))
     }
 
     return block.kind === 'example' ? formatExample(text, width).split('\n') : fill(block, width)
@@ -78,7 +84,14 @@ function blocksOf(lines: readonly string[]): Block[] {
   return blocks
 }
 
-const isProse = (text: string) => text !== '' && !LAID_OUT.test(text) && !isDirective(text)
+function isProse(text: string): boolean {
+  return text !== '' && ![LAID_OUT, SETTING, RULER, DIRECTIVE].some((it) => it.test(text))
+}
+
+function shortenRuler(line: string, width: number): string {
+  const isOnlyDashesCut = /^-{4,}$/.test(line.slice(width - 4))
+  return isOnlyDashesCut ? line.slice(0, width) : line
+}
 
 function continues({ kind, marker }: Block, line: string): boolean {
   if (kind === 'verbatim' || /^@\w+(?: |$)/.test(line)) {

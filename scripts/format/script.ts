@@ -93,7 +93,13 @@ function liftTrailingComments(path: string, original: string[], width: number): 
       target--
     }
 
-    const lifted = wrapLineComments(`${indentOf(line)}//${value}`, '//', width).split('\n')
+    const marker = `${indentOf(line)}//`
+    const lifted = wrapLineComments(`${marker} ${value.trim()}`, '//', width).split('\n')
+    const followsComment = lines[target - 1]?.startsWith(marker)
+    if (followsComment) {
+      lifted.unshift(marker)
+    }
+
     const edited = lines.with(first, line.slice(0, column).trimEnd())
     edited.splice(target, 0, ...lifted)
 
