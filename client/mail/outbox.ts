@@ -423,14 +423,14 @@ export class Outbox {
       let { sessionRecord, unconfirmed } = before
       if (!isForDevices) sessionRecord = newSessionRecord(recipients.owner, wallClockMs())
       const proof = await deviceProof(state.suite, sessionRecord, wallClockMs())
-      for (const [i, content] of contentsOf(id, message, { receipts, accessKey, proof }).entries()) {
+      const contents = contentsOf(id, message, { receipts, accessKey, proof })
+      for (const [i, content] of contents.entries()) {
         const options = { nowMs: wallClockMs(), bundle: i === 0 ? bundle : undefined }
         const sealed = await seal(state.suite, me, sessionRecord, encodeContent(content), options)
         sessionRecord = sealed.sessionRecord
         envelopes.push(sealed.envelope)
-        const envelopeId = toBase64url(
-          (await state.suite.hash.sha256(sealed.envelope)).subarray(0, ENVELOPE_ID_BYTES),
-        )
+        const digest = await state.suite.hash.sha256(sealed.envelope)
+        const envelopeId = toBase64url(digest.subarray(0, ENVELOPE_ID_BYTES))
         const sent = { envelopeId, id: message.record.isMessage ? id : '' }
         unconfirmed = [...unconfirmed, sent].slice(-MAIL_UNREADABLE_MAX)
       }

@@ -207,7 +207,8 @@ describe('the mailbox API', () => {
     const key = toBase64url(newEnvelope(32))
     const rules = (body: unknown) =>
       ['PUT', `${at}/access`, { ...pass, ...JSON_TYPE }, JSON.stringify(body), 400, 'malformed'] as const
-    const cases: readonly (readonly [string, string, HeadersInit, BodyInit | null, number, string])[] = [
+    type Case = readonly [string, string, HeadersInit, BodyInit | null, number, string]
+    const cases: readonly Case[] = [
       ['POST', '/v1/mailboxes/abc/messages', OCTETS, good, 400, 'bad-name'],
       ['GET', `/v1/mailboxes/${text.toUpperCase()}/prekeys`, {}, null, 400, 'bad-name'],
       ['GET', `${at}/prekeys?network=a%2Fb`, {}, null, 400, 'bad-name'],

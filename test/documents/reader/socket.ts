@@ -43,6 +43,14 @@ function receiverOf(socket: WebSocket) {
   }
 }
 
+function urlOf(edge: string, id: Buffer): string {
+  return `${edge.replace('http', 'ws')}/v1/documents/${id.toString('base64url')}?network=${NETWORK}`
+}
+
+function subprotocolsOf(pass: string, firstRead: Buffer): string[] {
+  return ['waypost.1', `waypost.pass.${pass}`, `waypost.read.${firstRead.toString('base64url')}`]
+}
+
 export async function openSocket(edge: string, id: Buffer, member: Member) {
   const stored: StoredDocument = { id, roster: [], votes: [], log: [], blobs: new Map() }
   let [base, seq, digest]: [number, number, Buffer] = [0, 0, zeros(32)]
@@ -50,14 +58,7 @@ export async function openSocket(edge: string, id: Buffer, member: Member) {
     join(uint(1, type), uint(4, number), ...payload)
   const read = () =>
     frame(FRAME.read, 0, member.accessKey, uint(2, stored.roster.length), uint(4, base), uint(4, seq), digest)
-  const socket = new WebSocket(
-    `${edge.replace('http', 'ws')}/v1/documents/${id.toString('base64url')}?network=${NETWORK}`,
-    [
-      'waypost.1',
-      `waypost.pass.${await passOf(edge, member)}`,
-      `waypost.read.${read().toString('base64url')}`,
-    ],
-  )
+  const socket = new WebSocket(urlOf(edge, id), subprotocolsOf(await passOf(edge, member), read()))
   const next = receiverOf(socket)
 
   async function readPage(): Promise<{ isLast: boolean; hasRoster: boolean }> {
