@@ -1,7 +1,8 @@
 // Stores the blocks of the content that this client provides. Each content item has a manifest that lists its blocks. Blocks
 // are shared between items, and a block is deleted together with the last item that refers to it.
 //
-//   content  1 version ‖ 1 complete (0 while blocks are written) ‖ 8 until ms ‖ 33 root block ‖ 1 codec ‖ (33 block ‖ 4 length) each
+//   content  1 version ‖ 1 complete (0 while blocks are written) ‖ 8 until ms ‖ 33 root block
+//            ‖ 1 codec ‖ (33 block ‖ 4 length) each
 
 import { CID } from 'multiformats/cid'
 import { create } from 'multiformats/hashes/digest'

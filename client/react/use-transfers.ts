@@ -47,7 +47,9 @@ type Run = (options: { signal: AbortSignal; onProgress(fraction: number): void }
  *
  * @example
  * const [transfers, sendFile] = useTransfers(room?.channel('files'))
- * return transfers.map(({ key, name, start }) => <button key={key} onClick={start}>Accept {name}</button>)
+ * return transfers.map(({ key, name, start }) => (
+ *   <button key={key} onClick={start}>Accept {name}</button>
+ * ))
  */
 export function useTransfers(
   channel: FileChannel | undefined,

@@ -2,7 +2,8 @@
 //
 //   cell    1 ‖ tick 4 ‖ middle hop 32, later zeros ‖ box ‖ zeros      18,784 bytes on every link
 //   hello   2 ‖ salt 16                 user to hop, in each tick. The entry hop gets zeros
-//   status  3 ‖ users 2 ‖ count 1 ‖ digests 64 ‖ hop 32 …      entry hop to user, with the middle hops that it reaches
+//   status  3 ‖ users 2 ‖ count 1 ‖ digests 64 ‖ hop 32 …
+//                                       entry hop to user, with the middle hops that it reaches
 //   end     4 ‖ tick 4                  entry hop to middle hop, after the cells of a tick
 
 import { concat } from '../core/base/bytes.ts'

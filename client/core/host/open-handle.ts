@@ -47,7 +47,8 @@ interface Entry {
  * return openHandle(host, {
  *   title: `the poll '${name}'`, key: name, events: ['vote'], limits: options,
  *   create: (resource) => Poll.start(host, name, resource),
- *   api: (poll, handle) => handle.guard({ vote: (choice, options) => poll.vote(choice, options) }, { vote: 1 }),
+ *   api: (poll, handle) =>
+ *     handle.guard({ vote: (choice, options) => poll.vote(choice, options) }, { vote: 1 }),
  * })
  */
 export function openHandle<Events extends HandleEvents, Thing, Api extends object>(

@@ -2,7 +2,8 @@
 //
 //   false   float32, little-endian
 //   int8    for each 1,024 values: a float32 scale, and one signed byte per value
-//   top     a float32 scale, then for each value: its distance from the previous index, and a signed byte
+//   top     a float32 scale, then for each value: its distance from the previous index,
+//           and a signed byte
 
 import { VALUE_MAX } from '../limits.ts'
 import type { Compress, Vector } from './types.ts'

@@ -1,7 +1,8 @@
 // The challenge that a client must answer to get a pass. It is authenticated with a MAC, so the edge does not have to
 // store it.
 //
-//   time 4 ‖ scope 1 ‖ bits 1 ‖ count 1 ‖ 0 ‖ salt 4 ‖ resource tag 4 ‖ HMAC(daily key, these 16 ‖ resource)[0..16)
+//   time 4 ‖ scope 1 ‖ bits 1 ‖ count 1 ‖ 0 ‖ salt 4 ‖ resource tag 4
+//   ‖ HMAC(daily key, these 16 ‖ resource)[0..16)
 //
 // The time is in seconds. It selects the daily key of the MAC, so a challenge issued before midnight can still be verified the next day.
 // The tag holds the first bytes of the resource, which lets the edge reject a challenge for another resource without computing a hash.

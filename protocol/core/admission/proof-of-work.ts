@@ -1,7 +1,8 @@
 // The proof of work that slows down anonymous clients: sixteen small hash puzzles over a challenge. A browser needs
 // about a second to solve them, but a native program only 10 ms.
 //
-//   nonce 4 × 16, each such that SHA-256(challenge 32 ‖ i 1 ‖ binding 32 ‖ nonce) has the required leading zero bits
+//   nonce 4 × 16, each such that SHA-256(challenge 32 ‖ i 1 ‖ binding 32 ‖ nonce)
+//   has the required leading zero bits
 //
 // This file verifies proofs and sets their difficulty. proof-of-work-solver.ts produces them.
 

@@ -1,8 +1,9 @@
 // The format of names and announcements. Both are a value with a sequence number, signed by a peer. The signature covers the
 // kind, so a name cannot be passed off as an announcement.
 //
-//   1 tag (2) ‖ "WPM1" ‖ 1 kind ‖ 1 flags (0) ‖ 1 suite (1) ‖ 8 sequence ‖ 8 created in ms ‖ 4 TTL in seconds
-//   ‖ 1 length ‖ salt ‖ 2 length ‖ value ‖ 1952 public key ‖ 3309 signature over all before it but the tag
+//   1 tag (2) ‖ "WPM1" ‖ 1 kind ‖ 1 flags (0) ‖ 1 suite (1) ‖ 8 sequence ‖ 8 created in ms
+//   ‖ 4 TTL in seconds ‖ 1 length ‖ salt ‖ 2 length ‖ value
+//   ‖ 1952 public key ‖ 3309 signature over all before it but the tag
 
 import { concat } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'

@@ -2,7 +2,8 @@
 //
 //   closed     all calls pass; the breaker opens if too many recent calls fail or are slow
 //   open       no call passes, for a time that doubles with each failed probe
-//   half-open  one call at a time passes, as a probe; successful probes close the breaker, and a bad probe opens it again
+//   half-open  one call at a time passes, as a probe; successful probes close the breaker,
+//              and a bad probe opens it again
 //
 // The result of a call counts only if the state has not changed since the call began.
 

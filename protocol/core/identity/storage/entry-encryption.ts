@@ -1,9 +1,10 @@
 // Encrypts the entries that an identity stores on its device. A key is a path such as `outbox/carol/17`.
 //
 //   key    each segment of the path is encoded separately, and the results are joined by '/':
-//          '0' ‖ 16 digits                                        for a whole number, so that numbers keep their order
+//          '0' ‖ 16 digits   for a whole number, so that numbers keep their order
 //          '1' ‖ base64url( HMAC( HMAC key; path up to this segment )[0..16) )   for any other text
-//   entry  iv 12 ‖ AES-256-GCM( values key; length of the key 2 ‖ key ‖ value; the encrypted key as associated data ) 16
+//   entry  iv 12 ‖ AES-256-GCM( values key; length of the key 2 ‖ key ‖ value;
+//                               the encrypted key as associated data ) 16
 //
 // An entry is stored under its encrypted key, and fails to decrypt if it is moved to another path. An old entry that is restored at its
 // original path does decrypt, because nothing on the device can detect a rollback. IVs are random, which is safe for up to 2^32 writes per

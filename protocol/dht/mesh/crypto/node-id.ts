@@ -2,7 +2,8 @@
 // attacker who wants to be close to a key has to pay for every id that it tries.
 //
 //   challenge = SHA-256("waypost node stamp" ‖ PeerId ‖ era 4)
-//   nonce     = 4 bytes, such that SHA-256(challenge ‖ 0 ‖ PeerId ‖ nonce) starts with the required number of zero bits
+//   nonce     = 4 bytes, such that SHA-256(challenge ‖ 0 ‖ PeerId ‖ nonce) starts with the
+//               required number of zero bits
 //   node id   = SHA-256("waypost node" ‖ PeerId ‖ era 4 ‖ nonce)
 //
 // Admission to the edge uses the same kind of proof of work, but splits it into sixteen small puzzles. Splitting would be unsafe here,
