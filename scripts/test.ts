@@ -117,7 +117,7 @@ async function runTests(files: readonly string[]): Promise<FileResult[]> {
   if (runnable.length > 0) {
     progress.update(results)
     const cases = flags.all ? 'all' : 'sample'
-    await runVitest({ files: runnable, cases, logPath: join(root, LOG), onResult })
+    await runVitest({ config: 'vitest.config.ts', files: runnable, cases, logPath: join(root, LOG), onResult })
   }
 
   progress.clear()
@@ -137,7 +137,8 @@ function printSummary(results: readonly FileResult[]): void {
 
   if (failed > 0) {
     const sameFlags = process.argv.slice(2).filter((word) => word.startsWith('--'))
-    printRepeatCommand('npm test', [...sameFlags, ...(failedFiles(results) ?? paths)])
+    const files = failedFiles(results)
+    printRepeatCommand('npm test', [...sameFlags, ...(files.length > 0 ? files : paths)])
   }
 }
 

@@ -40,7 +40,7 @@ const STANDARD = [
   // Stored data must not be lost, repeated or forged.
   'mail/{mailbox-expiry,mailbox-http,mailbox-socket,store}.edge',
   'mail/{guarantees,mail}.client',
-  'documents/{documents,tokens}.client',
+  'documents/{documents,recovery}.client',
   'dht/{http,shard-store}.edge',
   'dht/{attacks,block-server,block-store}.client',
 
@@ -68,6 +68,7 @@ const STANDARD = [
 const INTEGRATION = [
   ...EXPENSIVE,
   '**/*.edge',
+  'project/test-runner.client',
 
   // The way from a clone or the package to a running app.
   'project/wrangler-deploy.client',
@@ -77,7 +78,7 @@ const INTEGRATION = [
   // Access control and recovery from a theft.
   '**/{access,attacks,closed-edge}.client',
   'core/{access,admission,secure-link}/*.client',
-  'documents/{evasion,peer-rights,sharing}.client',
+  'documents/{evasion,peer-rights,sharing,tokens}.client',
   'project/{removed-device,stale-sockets}.client',
   'users/*.client',
 
@@ -86,7 +87,7 @@ const INTEGRATION = [
   'core/{api,identity}/*.client',
   'core/failover/failover.client',
   'dht/{content,dht}.client',
-  'documents/{life-cycle,recovery}.client',
+  'documents/life-cycle.client',
   'mail/{devices,false-answers}.client',
   '{faults/short,mail/mailbox}.faults',
 

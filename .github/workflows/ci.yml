@@ -5,6 +5,10 @@ on:
     branches: [main]
   pull_request:
   workflow_call:
+    inputs:
+      all:
+        description: Run every test instead of the selection for a change
+        type: boolean
 
 permissions:
   contents: read
@@ -20,7 +24,9 @@ jobs:
     container:
       image: node:20-bookworm
       options: --init --shm-size=2g
-    timeout-minutes: 60
+    timeout-minutes: 90
+    env:
+      WAYPOST_VECTORS: dist/vectors
     steps:
       - uses: actions/checkout@v6
         with:
@@ -28,12 +34,18 @@ jobs:
       # The checkout belongs to the runner's user, and the tests list its files with git.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: npm install --global npm@11
-      - run: .ci/run
+      - run: .ci/download-vectors
+      - if: ${{ !inputs.all }}
+        run: .ci/run
+      - if: inputs.all
+        run: npm run install:platforms && npm test -- --all --strict
       - if: failure()
         uses: actions/upload-artifact@v6
         with:
           name: test-report
-          path: dist/test-report.json
+          path: |
+            dist/test-report.json
+            dist/test.log
 
   start-and-pack:
     strategy:

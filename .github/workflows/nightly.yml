@@ -1,4 +1,4 @@
-# Runs the long randomized tests with a new seed each night. A failing job prints the command and the seed that reproduce it.
+# Runs all tests each night, and the long randomized ones with a new seed. A failing job prints the command and the seed that reproduce it.
 name: Nightly
 
 on:
@@ -14,6 +14,11 @@ permissions:
   contents: read
 
 jobs:
+  all:
+    uses: ./.github/workflows/ci.yml
+    with:
+      all: true
+
   long:
     name: ${{ matrix.run }}
     runs-on: ubuntu-latest

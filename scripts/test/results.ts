@@ -84,8 +84,7 @@ export function describeFailures(results: readonly FileResult[]): string[] {
   )
 }
 
-/** Returns the files to run again, or undefined if a failure cannot be traced to a file. */
-export function failedFiles(results: readonly FileResult[]): string[] | undefined {
-  const files = results.filter(({ failures }) => failures.length > 0).map(({ file }) => file)
-  return files.every((file) => file !== undefined) ? [...new Set(files)].sort() : undefined
+export function failedFiles(results: readonly FileResult[]): string[] {
+  const failed = results.filter(({ failures }) => failures.length > 0)
+  return [...new Set(failed.flatMap(({ file }) => file ?? []))].sort()
 }

@@ -13,6 +13,8 @@ const REPORTERS = ['--reporter=default', '--reporter=./scripts/test/reporter.ts'
 const LOG_TAIL_LENGTH = 4_000
 
 interface VitestRun {
+  /** The path of Vitest's configuration. */
+  readonly config: string
   readonly files: readonly string[]
   /** See test/support/cases.ts. */
   readonly cases: 'sample' | 'all'
@@ -21,9 +23,9 @@ interface VitestRun {
 }
 
 /** Resolves when Vitest has ended. If it crashes or leaves out a file, that is a failed result. */
-export async function runVitest({ files, cases, logPath, onResult }: VitestRun): Promise<void> {
+export async function runVitest({ config, files, cases, logPath, onResult }: VitestRun): Promise<void> {
   const log = openSync(logPath, 'w')
-  const vitest = fork(VITEST, ['run', '--allowOnly=false', ...REPORTERS, ...files], {
+  const vitest = fork(VITEST, ['run', `--config=${config}`, '--allowOnly=false', ...REPORTERS, ...files], {
     cwd: root,
     stdio: ['ignore', log, log, 'ipc'],
     env: { ...process.env, WAYPOST_TEST_CASES: cases, NO_COLOR: '1', WRANGLER_SEND_METRICS: 'false' },
@@ -40,10 +42,17 @@ export async function runVitest({ files, cases, logPath, onResult }: VitestRun):
   })
 
   const [status, signal] = await once(vitest, 'close')
-  const hasCrashed = status !== 0 && !hasFailures
-  if (hasCrashed || unreported.size > 0) {
-    const details = `It ended with ${signal ?? status}, and ${unreported.size} files have no result.`
+  const hasNotStarted = unreported.size === files.length
+  const isUnexplained = status !== 0 && !hasFailures
+  if (hasNotStarted || isUnexplained) {
+    const failure = { title: 'the run is incomplete', details: `It ended with ${signal ?? status}.` }
     const output = readFileSync(logPath, 'utf8').slice(-LOG_TAIL_LENGTH)
-    onResult({ ...EMPTY_RESULT, failures: [{ title: 'the run is incomplete', details }], output })
+    onResult({ ...EMPTY_RESULT, failures: [failure], output })
+    return
+  }
+
+  for (const file of unreported) {
+    const failure = { title: 'no result', details: 'Its process ended before its tests did.' }
+    onResult({ ...EMPTY_RESULT, file, failures: [failure] })
   }
 }

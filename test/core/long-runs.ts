@@ -23,7 +23,7 @@ function vitest(args: readonly string[], variables: Record<string, number>): Lon
   return { faults: status === 0 ? [] : [`vitest run ${args.join(' ')} failed`], counts: {} }
 }
 
-/** Runs a test from `npm test` at a larger size. */
+/** Runs a test from `npm test -- --all` at a larger size. */
 function larger(file: string, variable: 'FUZZ_TIMES' | 'CROWD' | 'KILLS'): LongRun['run'] {
   return (size) => vitest([`test/core/${file}.test.ts`], { [variable]: size })
 }
@@ -51,7 +51,7 @@ export const runs: LongRuns = {
   streams: { size: 10_000, run: (count, options) => playSchedules('streams', count, options) },
   /** Runs the property tests of all machines N times, with a different seed each time. */
   properties: { size: 10, run: (times, { seed }) => repeatProperties(times, seed) },
-  /** Sends a room N times as many hostile frames as `npm test` does. */
+  /** Sends a room N times as many hostile frames as `npm test -- --all` does. */
   fuzz: { size: 16, run: larger('fuzz.edge', 'FUZZ_TIMES') },
   /** Joins N members to one room. */
   crowd: { size: 1_000, run: larger('rooms.edge', 'CROWD') },

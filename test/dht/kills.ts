@@ -1,5 +1,5 @@
 // Writes and reads names while shards split and the edge is killed repeatedly. After every kill, no name may have a lower sequence number
-// than the last one that was acknowledged. `npm test` kills the edge a few times (see dht.faults.test.ts), and `npm run test:long -- dht
+// than the last one that was acknowledged. `npm test -- --all` kills the edge a few times (see dht.faults.test.ts), and `npm run test:long -- dht
 // --kills 100` kills it as often as you specify.
 
 import { join } from 'node:path'

@@ -1,5 +1,5 @@
 // Clients that are configured with two edges send messages over links and by mail while the first edge is killed and restarted.
-// `npm test` does this once with a few clients (failover.faults.test.ts), and `npm run test:long -- mail
+// `npm test -- --all` does this once with a few clients (failover.faults.test.ts), and `npm run test:long -- mail
 // --edges 400` does it with the given number of clients.
 
 import { mkdtempSync, rmSync } from 'node:fs'

@@ -1,5 +1,5 @@
 // Sends messages to mailboxes while the edge is killed repeatedly. After each kill, the files on disk are
-// compared with the edge's responses. `npm test` performs a few kills (mailbox.faults.test.ts), and `npm run test:long -- mail --kills 200`
+// compared with the edge's responses. `npm test -- --all` performs a few kills (mailbox.faults.test.ts), and `npm run test:long -- mail --kills 200`
 // performs the given number.
 
 import { FlakyProxy } from '../support/flaky-proxy.ts'

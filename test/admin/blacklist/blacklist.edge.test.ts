@@ -294,7 +294,7 @@ describe('admin routes', () => {
           expect([400, 413]).toContain(status)
           expect(['malformed', 'too-large']).toContain(answer.error.code)
         }),
-        { numRuns: 100 },
+        { numRuns: 100, seed: 1 },
       ),
     ))
 })

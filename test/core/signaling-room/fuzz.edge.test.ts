@@ -21,7 +21,7 @@ EdgeObject.features.length = 0
 const SEED = 'waypost 2026-11'
 const ATTACKERS = 4
 const ROUND = 500
-/** Multiplies the number of frames that `npm test` sends. */
+/** Multiplies the number of frames that `npm test -- --all` sends. */
 const TIMES = Number((env as unknown as { FUZZ_TIMES?: string }).FUZZ_TIMES ?? 1)
 /** Timeout for each test, before it is multiplied by `TIMES`. */
 const TIMEOUT_MS = 180_000
