@@ -102,6 +102,9 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
    * has expired. It passes the name of the `room` or the id of the shared `document` that the token is for. Both are undefined for mail,
    * the list of documents, the DHT and TURN credentials.
    *
+   * A client with this option cannot use an open edge, where strangers could join its rooms. Its
+   * calls reject with `not-allowed`.
+   *
    * Return the token, or the `Response` whose body is the token. If the function throws, hangs or returns an error status, the client tries
    * again with backoff. To refuse the user permanently, return a response with status 401 or 403, or throw a `WaypostError` with the code
    * `not-allowed`. Status 401 means that the login has ended, and also sets `status().error`.

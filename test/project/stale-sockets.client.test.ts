@@ -90,11 +90,11 @@ async function openEverything(edge: TestEdge, name: string, options: NodeOptions
 }
 
 /** The sender shares no room with the recipients, so the messages go to their mailboxes. */
-async function sendMail(edge: TestEdge, token: () => Promise<string>, recipients: readonly PeerId[]) {
+async function sendMail(edge: TestEdge, options: NodeOptions, recipients: readonly PeerId[]) {
   const carol = await openClient(edge.url, {
     identity: `carol-${crypto.randomUUID().slice(0, 8)}`,
     directory,
-    token,
+    ...options,
   })
   for (const to of recipients) await carol.channel('mail').send('mail', { to })
 }
@@ -168,8 +168,9 @@ it.each([
     await using edge = await startFullEdge(before)
     let secret = TOKEN_SECRET
     const token = () => createToken(secret, {})
-    const ada = await openEverything(edge, 'ada', { token })
-    const bob = await openEverything(edge, 'bob', { token })
+    const options = 'TOKEN_SECRET' in before ? { token } : {}
+    const ada = await openEverything(edge, 'ada', options)
+    const bob = await openEverything(edge, 'bob', options)
     const sendOnCompatSockets = await openCompatSockets(edge, await token())
     const expectOldSocketsClosed = await deploy(edge, sockets, after)
     secret = NEW_SECRET
@@ -180,7 +181,7 @@ it.each([
       ada.room.channel('chat').send('chat'),
       ada.topic.send('news'),
       ada.agreement.propose('colour', 'red'),
-      sendMail(edge, token, [ada.waypost.id, bob.waypost.id]),
+      sendMail(edge, options, [ada.waypost.id, bob.waypost.id]),
     ])
     await expect.poll(() => bob.received.toSorted()).toEqual(['chat', 'mail', 'news'])
     await expect
@@ -195,7 +196,8 @@ it('stops an already connected client without a token from sending or receiving 
 }, async () => {
   const sockets = recordSockets()
   await using edge = await startFullEdge()
-  const ada = await openEverything(edge, 'ada', { token: () => createToken(TOKEN_SECRET, {}) })
+  const identity = 'ada-before-and-after'
+  const founder = await openEverything(edge, 'ada', { identity })
   const eve = await openEverything(edge, 'eve', {})
   const sendOnCompatSockets = await openCompatSockets(edge, 'none')
   const expectOldSocketsClosed = await deploy(edge, sockets, { TOKEN_SECRET })
@@ -204,16 +206,24 @@ it('stops an already connected client without a token from sending or receiving 
   body(eve.document).insert(0, 'spam')
   const attempts = await Promise.allSettled([eve.room.channel('chat').send('spam'), eve.topic.send('spam')])
   expect(attempts.map(({ status }) => status)).toEqual(['rejected', 'rejected'])
+
+  // Ada reloads the page, which now has a token.
+  await founder.waypost.close()
+  const token = () => createToken(TOKEN_SECRET, {})
+  const ada = await openEverything(edge, 'ada', { identity, token })
   body(ada.document).insert(0, 'secret')
   await Promise.all([
     ada.topic.send('secret'),
     ada.agreement.propose('colour', 'secret'),
-    sendMail(edge, () => createToken(TOKEN_SECRET, {}), [ada.waypost.id, eve.waypost.id]),
+    sendMail(edge, { token }, [ada.waypost.id, eve.waypost.id]),
     saved(ada.document),
   ])
   await expectOldSocketsClosed()
   expect([eve.received, text(eve.document), eve.agreement.get('colour')]).toEqual([[], 'spam', undefined])
-  expect([ada.received.includes('spam'), text(ada.document)]).toEqual([false, 'secret'])
+  expect([[...founder.received, ...ada.received].includes('spam'), text(ada.document)]).toEqual([
+    false,
+    'secret',
+  ])
 })
 
 it("closes a banned peer's open topic, agreement and document", { tags: ['slow'] }, async () => {

@@ -120,6 +120,12 @@ describe('a route for peers', () => {
     expect(await outcomeOf({ owner: () => new Uint8Array(32) }, socket)).toBe('403 pass-foreign')
   })
 
+  it('refuses a token on an open edge, even an empty one on a route for anonymous callers', async () => {
+    for (const bearer of ['pass.dG9rZW4', 'pass.']) {
+      expect(await outcomeOf({ anonymous: true }, { bearer })).toBe('403 not-allowed')
+    }
+  })
+
   it('admits anonymous callers only on an open edge', async () => {
     expect(await outcomeOf({ anonymous: true })).toBe(200)
     const hook = { variables: { authorize: () => ({}) } }

@@ -3,7 +3,7 @@
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { exportJWK, generateKeyPair, type JWTPayload, SignJWT, UnsecuredJWT } from 'jose'
-import { afterAll, beforeAll, expect, it, vi } from 'vitest'
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { clientOf } from '../../../client/core/client.ts'
 import { hostOf } from '../../../client/core/host/feature-registry.ts'
 import { WaypostError } from '../../../client/index.ts'
@@ -285,4 +285,20 @@ it('a token that expires before it reaches the edge is replaced', async () => {
   }
   const room = await (await openClient(edge.url, { token })).join(newRoom())
   expect([isFirst, room.state]).toEqual([false, 'connected'])
+})
+
+it('a client with a token leaves an edge that has lost its secret, and joins no further room', async () => {
+  const reopened = await LocalEdge.start({ vars: CLOSED })
+  onTestFinished(() => reopened.stop())
+  const waypost = await openClient(reopened.url, withAccess({}))
+  const room = await waypost.join('team')
+
+  await reopened.restart({})
+
+  await expect.poll(() => room.state).toBe('closed')
+  await expect(waypost.join('other')).rejects.toMatchObject({
+    code: 'not-allowed',
+    message: expect.stringContaining('the edge is open to everyone'),
+    hint: "Set the edge's TOKEN_SECRET, or remove `token`",
+  })
 })

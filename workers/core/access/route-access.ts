@@ -6,14 +6,19 @@
 // cause any write. For a socket, the lease carries the peer's rights to the Durable Object.
 
 import { EXPIRED } from '../../../protocol/core/access/access.ts'
+import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
 import { isViewOpen, refuseUnlessAdmin } from '../admin-token.ts'
 import { authenticateRequest, authenticateSocket } from '../admission.ts'
 import { admitPeer, type EdgeContext, type PeerAccess, type Route } from '../feature.ts'
 import { counters } from '../metrics/counters.ts'
 import { peerWaitMs } from '../middleware/rate-limit.ts'
-import { type HttpRefusal, refuse } from '../refusal.ts'
+import { bearerOf, type HttpRefusal, refuse } from '../refusal.ts'
 import { accessMode, leaseFor } from './authorization.ts'
 import { admitCompatClient } from './compat-clients.ts'
+
+/** With its code, this fits the 123 bytes of a socket's close reason. */
+const OPEN_EDGE =
+  "this client has a token, but the edge is open to everyone; set the edge's TOKEN_SECRET, or remove `token`"
 
 /**
  * Returns a refusal if access is denied. If access is granted, returns undefined and records the caller on the context: `pass` and `lease`
@@ -36,7 +41,15 @@ async function admitCaller(
   { right, anonymous, owner, scope }: PeerAccess,
   isSocket: boolean,
 ): Promise<HttpRefusal | undefined> {
-  if (anonymous && accessMode(c) === 'open') return undefined
+  const isOpen = accessMode(c) === 'open'
+
+  // An application with tokens relies on the edge to keep strangers out. We check this here rather
+  // than in the client, because an edge can lose its secret after the client has looked.
+  if (isOpen && presentsToken(c.req.raw)) {
+    return [403, 'not-allowed', OPEN_EDGE, { detail: OPEN_EDGE }]
+  }
+
+  if (anonymous && isOpen) return undefined
   const room = c.req.param('room')
   const caller = isSocket
     ? await authenticateSocket(c, owner?.(c), room)
@@ -57,4 +70,10 @@ async function admitCaller(
   c.set('pass', pass)
   c.set('lease', lease)
   return undefined
+}
+
+/** True if the credentials have the form `pass.token`, even if the token is empty. */
+function presentsToken(request: Request): boolean {
+  const credentials = offeredPass(request.headers.get('Sec-WebSocket-Protocol')) ?? bearerOf(request)
+  return credentials?.includes('.') === true
 }
