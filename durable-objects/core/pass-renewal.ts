@@ -1,13 +1,13 @@
 // Renews the passes of peers that are connected to a room or mailbox.
 
-import { keyRing, type PassSecrets } from '../../protocol/core/admission/keys.ts'
 import { PASS_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
 import { mintPass } from '../../protocol/core/admission/pass.ts'
+import { keyRing, type PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
 import { suite } from './native-suite.ts'
 
-/** Returns the response to a `passWanted` frame: a new pass, or a refusal if the edge has no valid secret. */
+/** Returns the response to a `passWanted` frame: a new pass, or a refusal if the edge's secret is invalid or unavailable. */
 export async function renewedPassFrame(
   secrets: PassSecrets,
   network: string,
@@ -17,7 +17,8 @@ export async function renewedPassFrame(
     const { current } = await keyRing(suite.hash, secrets)
     const claims = { subject, expiresAtMs: Date.now() + PASS_LIFETIME_MS }
     return encode({ kind: 'pass', pass: await mintPass(suite.hash, current, network, claims) })
-  } catch {
-    return encode({ kind: 'refusal', code: 'misconfigured', refusedType: FRAME.passWanted, retryAfterMs: 0 })
+  } catch (error) {
+    const code = error instanceof RangeError ? 'misconfigured' : 'internal'
+    return encode({ kind: 'refusal', code, refusedType: FRAME.passWanted, retryAfterMs: 0 })
   }
 }

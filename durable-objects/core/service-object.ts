@@ -14,6 +14,7 @@ import { parseServiceObjectName } from '../../protocol/core/edge/service-object.
 import { AuditLog } from './audit/audit-log.ts'
 import { EdgeObject } from './edge-object.ts'
 import type { ObjectFeature } from './feature.ts'
+import { GeneratedSecret } from './generated-secret.ts'
 
 const KEY = 'ledger'
 /**
@@ -80,7 +81,10 @@ class StoredBudget implements BudgetService {
 
 type Methods = Readonly<Record<string, ((...args: readonly unknown[]) => unknown) | undefined>>
 
-export const CORE: ObjectFeature = { name: 'core', services: { audit: AuditLog, budget: StoredBudget } }
+export const CORE: ObjectFeature = {
+  name: 'core',
+  services: { audit: AuditLog, budget: StoredBudget, 'pass-secret': GeneratedSecret },
+}
 
 export class ServiceObject extends EdgeObject<unknown> {
   #service: Methods | undefined

@@ -2,7 +2,7 @@
 // performs the resulting effects. All state lives in the sockets' attachments, so the room writes nothing to storage.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
-import type { PassSecrets } from '../../protocol/core/admission/keys.ts'
+import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts'

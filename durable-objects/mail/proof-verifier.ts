@@ -1,6 +1,7 @@
 // Verifies the proof that comes with each put. Keys are derived on first use and cached.
 
-import { type KeyRing, keyRing, type PassSecrets } from '../../protocol/core/admission/keys.ts'
+import type { KeyRing } from '../../protocol/core/admission/keys.ts'
+import { keyRing, type PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { cachedHmacKeys, nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { senderSource, verifyProof } from '../../protocol/mail/crypto/put-proof.ts'
 import type { MailRefusal, PutRequest } from '../../protocol/mail/frames.ts'

@@ -7,7 +7,7 @@
 // Cloudflare's output gate holds back responses until earlier writes are durable, so a confirmed put is on
 // disk.
 
-import type { PassSecrets } from '../../protocol/core/admission/keys.ts'
+import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'

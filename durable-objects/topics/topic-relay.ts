@@ -2,7 +2,8 @@
 // that machine with sockets, calls to other relay objects, and signature verification.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
-import { type PassSecrets, requiredSecret } from '../../protocol/core/admission/keys.ts'
+import { secretBytes } from '../../protocol/core/admission/keys.ts'
+import { type PassSecrets, passSecret } from '../../protocol/core/admission/pass-secret.ts'
 import { lazy, withDeadline } from '../../protocol/core/base/promises.ts'
 import { nativeEd25519 } from '../../protocol/core/crypto/ed25519.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
@@ -133,9 +134,10 @@ export class TopicRelay extends SocketObject<Settings> {
     return this.env.TOPIC_RELAYS.getByName(name, locationHint && { locationHint }) as unknown as RelayStub
   })
   readonly #calls = new Set<Promise<unknown>>()
-  readonly #loadKeys = lazy(async () =>
-    relayKeys(subtle, suite.hash, requiredSecret('PASS_SECRET', this.env.PASS_SECRET), this.#topic),
-  )
+  readonly #loadKeys = lazy(async () => {
+    const secret = secretBytes('PASS_SECRET', await passSecret(this.env))
+    return relayKeys(subtle, suite.hash, secret, this.#topic)
+  })
   /** Frames are handled strictly in order, even though verification is asynchronous. */
   #handled: Promise<unknown> = Promise.resolve()
   #timer: { readonly atMs: number; readonly id: ReturnType<typeof setTimeout> } | undefined
@@ -251,7 +253,9 @@ export class TopicRelay extends SocketObject<Settings> {
       : signatures.isMessageOf(publisherKey, message))
     if (!isGenuine) return this.sockets.close(socket, 'malformed')
     const allowed =
-      message === undefined && lease !== undefined ? await this.#endorsed(publisherKey, lease) : publisherKey
+      message === undefined && lease !== undefined
+        ? await this.#endorsed(socket, publisherKey, lease)
+        : publisherKey
     if (allowed !== undefined) this.#dispatch({ kind: 'verified', socket, publisherKey: allowed, message })
   }
 
@@ -259,14 +263,28 @@ export class TopicRelay extends SocketObject<Settings> {
    * A closed edge endorses the socket's own publisher key. It accepts another peer's key only if that key is
    * already endorsed.
    */
-  async #endorsed(publisherKey: PublisherKey, lease: Lease): Promise<PublisherKey | undefined> {
-    const { edgeKey } = await this.#loadKeys()
+  async #endorsed(
+    socket: WebSocket,
+    publisherKey: PublisherKey,
+    lease: Lease,
+  ): Promise<PublisherKey | undefined> {
+    const { edgeKey } = await this.#keysFor(socket)
     if (publisherKey.peer !== lease.peer)
       return (await this.#signatures.isEndorsed(publisherKey, edgeKey.publicKey)) ? publisherKey : undefined
     // Refuse keys whose expiry is too far in the future, because they would let the user publish long after losing access.
     if (publisherKey.expiresAtMs > Date.now() + PUBLISHER_KEY_LIFETIME_MS + RELAYED_AHEAD_MAX_MS)
       return undefined
     return this.#signatures.endorse(publisherKey, edgeKey, lease.user)
+  }
+
+  /** If the secret cannot be fetched, closes the socket, so that its client tries again. */
+  async #keysFor(socket: WebSocket) {
+    try {
+      return await this.#loadKeys()
+    } catch (error) {
+      this.sockets.close(socket, 'internal')
+      throw error
+    }
   }
 
   /** Runs the machine and performs its effects, except for a `verify` effect, which is returned to the caller. */
@@ -303,7 +321,7 @@ export class TopicRelay extends SocketObject<Settings> {
         return
       }
       case 'sendGroups':
-        return void this.#loadKeys()
+        return void this.#keysFor(effect.socket)
           .then((keys) => keys.groupsOf(effect.peer, effect.count))
           .then((groups) => sendTo(effect.socket, encodeFrames([{ kind: 'groups', ...groups }])))
       case 'call': {

@@ -27,7 +27,7 @@ export const PUSH_SETTINGS = {
     },
   ),
   PUSH_SECRET: secret(
-    'Secret that signs [push notifications](guides/push.md): at least 32 random bytes in base64url. Without it, the edge sends no pushes. Changing it invalidates all subscriptions',
+    'Secret that signs [push notifications](guides/push.md): at least 32 random characters. Without it, the edge sends no pushes. Changing it invalidates all subscriptions',
     optionalSecret,
   ),
 }

@@ -48,7 +48,14 @@ export const AREAS: Readonly<Record<string, Area>> = {
     tests: ['test/core/access/{rules,create-token}.test.ts', 'test/core/access/*.worker.test.ts'],
   },
   passes: {
-    mutate: within('protocol/core/admission', 'pass.ts', 'pass-issuer.ts', 'challenge.ts', 'keys.ts'),
+    mutate: within(
+      'protocol/core/admission',
+      'pass.ts',
+      'pass-issuer.ts',
+      'challenge.ts',
+      'keys.ts',
+      'pass-secret.ts',
+    ),
     tests: ['test/core/admission/{golden,refusals,terms,difficulty}.test.ts'],
   },
   documents: {

@@ -1,4 +1,4 @@
-// Checks the deployment's ADMIN_TOKEN in constant time. We do not block IP addresses after failed attempts, because 32 random bytes cannot
+// Checks the deployment's ADMIN_TOKEN in constant time. We do not block IP addresses after failed attempts, because a random token cannot
 // be guessed and the administrator might share an address with the attacker.
 
 import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'

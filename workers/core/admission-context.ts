@@ -1,9 +1,10 @@
 // The keys and state that the Worker needs to issue and check passes. Deriving the keys takes several hashes, so they are cached until the
 // secrets change.
 
-import { type KeyRing, keyRing } from '../../protocol/core/admission/keys.ts'
+import type { KeyRing } from '../../protocol/core/admission/keys.ts'
 import { PASSES_PER_SECOND_CALM, PROOF_OF_WORK_BITS_MAX } from '../../protocol/core/admission/limits.ts'
 import { type PassIssuer, ReplayCache } from '../../protocol/core/admission/pass-issuer.ts'
+import { keyRing } from '../../protocol/core/admission/pass-secret.ts'
 import { difficulty, PassLoad } from '../../protocol/core/admission/proof-of-work.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { type PlatformSuite, platformSuite } from '../../protocol/core/crypto/platform-suite.ts'

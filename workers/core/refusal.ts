@@ -84,7 +84,7 @@ export const BEARER: RefusalOptions = { headers: { 'WWW-Authenticate': 'Bearer' 
 
 /** Returns the credentials in a request's `Authorization: Bearer` header. */
 export function bearerOf(request: Request): string | undefined {
-  return /^Bearer (\S+)$/i.exec(request.headers.get('Authorization') ?? '')?.[1]
+  return /^Bearer (\S.*)$/i.exec(request.headers.get('Authorization') ?? '')?.[1]
 }
 
 export function isUpgrade(request: Request): boolean {

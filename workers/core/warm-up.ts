@@ -84,5 +84,9 @@ async function cacheSettings(): Promise<void> {
   const env = deployedEnv as Env
   if (settingsIfValid(env) === undefined) return
   admissionFingerprint(env)
-  await passCheck(env)
+
+  // A generated secret is stored in an object, which only a request may call.
+  if (env.PASS_SECRET) {
+    await passCheck(env)
+  }
 }

@@ -1,13 +1,12 @@
 // Derives the edge's keys from its secret: one key for passes, and one key per day for challenges.
 
 import { BoundedMap } from '../base/bounded-map.ts'
-import { Writer } from '../base/bytes.ts'
-import { fromBase64url } from '../base/encoding.ts'
+import { utf8, Writer } from '../base/bytes.ts'
 import { DAY_MS } from '../base/units.ts'
 import { CHALLENGE_KEY_LABEL, EDGE_SECRET_LABEL, PASS_KEY_LABEL } from '../crypto/contexts.ts'
 import { type Hash, SIZES } from '../crypto/suite.ts'
 
-/** Minimum length of a secret, so that it cannot be guessed. In base64url, 32 bytes take 43 characters. */
+/** Minimum length of a secret, so that it cannot be guessed. Each character is at least a byte. */
 export const SECRET_BYTES_MIN = 32
 export const MAC_BYTES = 16
 
@@ -29,10 +28,9 @@ export interface KeyRing {
   readonly previous?: EdgeKeys | undefined
 }
 
-/** Returns undefined if the setting is too short or not base64url. */
+/** Returns undefined if the setting is too short. Its format is free, because it is only hashed. */
 export function parseSecret(text: string): Uint8Array | undefined {
-  const bytes = fromBase64url(text)
-  return bytes === undefined || bytes.length < SECRET_BYTES_MIN ? undefined : bytes
+  return text.length < SECRET_BYTES_MIN ? undefined : utf8(text)
 }
 
 export async function edgeKeys(hash: Hash, secret: Uint8Array): Promise<EdgeKeys> {
@@ -55,40 +53,20 @@ export async function edgeKeys(hash: Hash, secret: Uint8Array): Promise<EdgeKeys
   }
 }
 
-/** The settings that hold the deployment's secrets. */
-export interface PassSecrets {
-  /** Signs passes and challenges. It must be at least 32 random bytes in base64url, and must never be put in wrangler.toml. */
-  readonly PASS_SECRET?: string
-  /** The secret from before the last rotation. Keep it until the passes that it signed have expired. */
-  readonly PASS_SECRET_PREVIOUS?: string
-}
-
 /**
- * Rejects with a RangeError if a secret is invalid. The error names the setting but omits its value, because an invalid value may differ
- * only slightly from a real secret.
+ * Throws a RangeError if the secret is too short. The error names the setting but omits its value,
+ * which may be a part of a real secret.
  */
-export async function keyRing(hash: Hash, settings: PassSecrets): Promise<KeyRing> {
-  const current = await edgeKeys(hash, requiredSecret('PASS_SECRET', settings.PASS_SECRET))
-  const previous = optionalSecret('PASS_SECRET_PREVIOUS', settings.PASS_SECRET_PREVIOUS)
-  return { current, previous: previous && (await edgeKeys(hash, previous)) }
-}
-
-/** Throws RangeError if the secret is missing or invalid. */
-export function requiredSecret(name: string, text: string | undefined): Uint8Array {
-  const secret = optionalSecret(name, text)
-  if (secret === undefined)
-    throw new RangeError(
-      `${name} is not set: \`npx wrangler secret put ${name}\` sets it, or .dev.vars on your own machine`,
-    )
-  return secret
+export function secretBytes(name: string, text: string): Uint8Array {
+  const bytes = parseSecret(text)
+  if (bytes === undefined) {
+    throw new RangeError(`${name} must have at least ${SECRET_BYTES_MIN} characters`)
+  }
+  return bytes
 }
 
 export function optionalSecret(name: string, text: string | undefined): Uint8Array | undefined {
-  if (text === undefined || text === '') return undefined
-  const bytes = parseSecret(text)
-  if (bytes === undefined)
-    throw new RangeError(`${name} must be base64url of at least ${SECRET_BYTES_MIN} bytes`)
-  return bytes
+  return text ? secretBytes(name, text) : undefined
 }
 
 export const ringOf = ({ current, previous }: KeyRing): readonly EdgeKeys[] =>

@@ -136,7 +136,6 @@ describe('rotation of PASS_SECRET', () => {
   })
 
   it.each([
-    ['PASS_SECRET', ''],
     ['PASS_SECRET', 'short'],
     ['PASS_SECRET_PREVIOUS', 'short'],
   ])('refuses all joins as misconfigured when %s is "%s"', async (name, value) => {

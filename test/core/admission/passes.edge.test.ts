@@ -194,16 +194,8 @@ describe('PASS_SECRET', () => {
     })
   })
 
-  it('is required for challenges and passes', async () => {
-    await deployedWith({ PASS_SECRET: '' }, async () => {
-      await expectRefusal(fetchEdge('/v1/bootstrap'), 500, 'misconfigured')
-      await expectRefusal(post(new Uint8Array(PASS_REQUEST_BYTES)), 500, 'misconfigured')
-    })
-  })
-
   it.each([
     ['PASS_SECRET', 'short'],
-    ['PASS_SECRET', 'not base64url, but long enough to be a secret'],
     ['PASS_SECRET_PREVIOUS', 'short'],
     ['PROOF_OF_WORK_BITS', '23'],
     ['PROOF_OF_WORK_BITS', 'hard'],

@@ -258,16 +258,12 @@ describe('a public key', () => {
 })
 
 describe('a secret', () => {
-  it('must be at least 32 bytes long', async () => {
-    expect(parseSecret('A'.repeat(43))).toHaveLength(32)
-    for (const wrong of [
-      '',
-      'A'.repeat(42),
-      `${'A'.repeat(42)}B`,
-      `${'A'.repeat(43)}=`,
-      'A'.repeat(40).concat('+/+'),
-    ])
-      expect(parseSecret(wrong)).toBeUndefined()
+  it('is any text of at least 32 characters', async () => {
+    for (const valid of ['A'.repeat(32), `${'A+/'.repeat(14)}A=`, 'a long phrase with spaces and an é']) {
+      expect(parseSecret(valid)).toEqual(new TextEncoder().encode(valid))
+    }
+
+    expect(parseSecret('A'.repeat(31))).toBeUndefined()
     await expect(edgeKeys(hash, new Uint8Array(31))).rejects.toThrow(RangeError)
   })
 })

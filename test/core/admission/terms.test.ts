@@ -2,7 +2,6 @@
 
 import { describe, expect, it, vi } from 'vitest'
 import { checkChallenge, makeChallenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
-import { keyRing } from '../../../protocol/core/admission/keys.ts'
 import {
   PROOF_OF_WORK_BITS_MAX,
   PROOF_OF_WORK_BYTES,
@@ -16,7 +15,7 @@ import {
   type PassTerms,
 } from '../../../protocol/core/admission/pass-issuer.ts'
 import { encodePassRequest, makeClientChallenge } from '../../../protocol/core/admission/pass-request.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { keyRing } from '../../../protocol/core/admission/pass-secret.ts'
 import { bidForPass } from '../../support/passes.ts'
 import { random } from '../crypto/suites.ts'
 import { counting, deskWith, hash, keysOf, NETWORK, NOW_MS, ORIGIN, requestOf, signatures } from './edge.ts'
@@ -115,16 +114,33 @@ it('a pass needs a whole peer id as its subject', async () => {
 })
 
 it('the key ring needs a valid secret, and may have a previous one', async () => {
-  const [PASS_SECRET, previous] = [1, 2].map((fill) => toBase64url(new Uint8Array(32).fill(fill))) as [
-    string,
-    string,
-  ]
-  const ring = await keyRing(hash, { PASS_SECRET, PASS_SECRET_PREVIOUS: previous })
+  const SERVICE_OBJECTS = { getByName: () => expect.unreachable('a configured secret needs no service') }
+  const ringWith = (secrets: object) =>
+    keyRing(hash, { SERVICE_OBJECTS, PASS_SECRET: '\x01'.repeat(32), ...secrets })
+
+  const ring = await ringWith({ PASS_SECRET_PREVIOUS: '\x02'.repeat(32) })
   expect([ring.current.pass, ring.previous?.pass]).toEqual([keys.pass, (await keysOf(2)).pass])
-  for (const none of [{}, { PASS_SECRET_PREVIOUS: '' }])
-    expect((await keyRing(hash, { PASS_SECRET, ...none })).previous).toBeUndefined()
-  await expect(keyRing(hash, {})).rejects.toThrow('PASS_SECRET is not set')
-  await expect(keyRing(hash, { PASS_SECRET, PASS_SECRET_PREVIOUS: 'short' })).rejects.toThrow(
-    'PASS_SECRET_PREVIOUS must be',
-  )
+
+  for (const none of [{}, { PASS_SECRET_PREVIOUS: '' }]) {
+    expect((await ringWith(none)).previous).toBeUndefined()
+  }
+  for (const name of ['PASS_SECRET', 'PASS_SECRET_PREVIOUS']) {
+    await expect(ringWith({ [name]: 'short' })).rejects.toThrow(`${name} must have at least 32 characters`)
+  }
+})
+
+it('fetches a generated secret again after a failure, but not after a success', async () => {
+  let calls = 0
+  const run = async () => {
+    if (++calls === 1) {
+      throw new Error('the object was reset')
+    }
+    return '\x01'.repeat(32)
+  }
+  const env = { SERVICE_OBJECTS: { getByName: () => ({ run }) } }
+
+  await expect(keyRing(hash, env)).rejects.toThrow('the object was reset')
+  expect((await keyRing(hash, env)).current.pass).toEqual(keys.pass)
+  await keyRing(hash, env)
+  expect(calls).toBe(2)
 })

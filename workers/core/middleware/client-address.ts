@@ -1,6 +1,7 @@
 // Determines the client address that rate limits apply to: an IPv4 address, or an IPv6 /64 prefix, which is typically assigned to one
 // household. Durable Objects receive only a keyed hash of it, so they can count sockets per address without learning the address.
 
+import { passSecret } from '../../../protocol/core/admission/pass-secret.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
@@ -38,8 +39,9 @@ export async function hashAddress(
 }
 
 /** Hashes text with the edge's secret. The text must start with its purpose, so that hashes for different uses never collide. */
-export function keyedHash(env: Env, text: string): Promise<Uint8Array> {
-  return hash.hmac(utf8(settings(env).PASS_SECRET), utf8(`waypost/1 ${text}`))
+export async function keyedHash(env: Env, text: string): Promise<Uint8Array> {
+  const secret = await passSecret(env)
+  return hash.hmac(utf8(secret), utf8(`waypost/1 ${text}`))
 }
 
 /** Returns the client's address, or undefined if it is unknown or a loopback address. */

@@ -3,6 +3,7 @@
 
 import type { Next } from 'hono'
 import { checkPass } from '../../../protocol/core/admission/pass.ts'
+import { knownPassSecret } from '../../../protocol/core/admission/pass-secret.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import { IN_FLIGHT_MAX, LoadShedder } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
@@ -46,6 +47,11 @@ async function refuseEarly(request: Request, env: Env, waitMs: number): Promise<
 
 /** Returns true if the request has a valid pass, and the peer is within the small rate limit that applies to pass holders. */
 async function hasPass(request: Request, env: Env): Promise<boolean> {
+  // A flood must not reach the object that stores the secret. An admitted request will fetch it.
+  if (knownPassSecret(env) === undefined) {
+    return false
+  }
+
   const peer = await passHolderOf(request, env)
   return peer !== undefined && shedder.peerWaitMs(peer, Date.now()) === 0
 }

@@ -1,7 +1,7 @@
 // The core's settings, with their defaults, ranges and descriptions. docs/operations.md has the same table, and a test keeps the two in
 // sync. Durable Objects read the settings that they need themselves, because they start independently of the Worker.
 
-import { optionalSecret, requiredSecret } from '../../../protocol/core/admission/keys.ts'
+import { optionalSecret } from '../../../protocol/core/admission/keys.ts'
 import {
   FREE_PASSES_PER_HOUR,
   PROOF_OF_WORK_BITS,
@@ -214,18 +214,15 @@ export const SETTINGS = {
 
   // Secrets.
   PASS_SECRET: secret(
-    'Key that signs passes: at least 32 random bytes in base64url. Without it, every request fails with `misconfigured`',
-    (name, raw) => {
-      requiredSecret(name, raw)
-      return raw
-    },
+    'Key that signs passes: at least 32 random characters. Without it, the edge [generates and stores one](operations.md#secrets)',
+    optionalText,
   ),
   PASS_SECRET_PREVIOUS: secret(
     'The previous `PASS_SECRET`. Keep it for an hour after a rotation, so that existing passes stay valid',
     optionalText,
   ),
   ADMIN_TOKEN: secret(
-    'Token for the admin routes: at least 32 random bytes in base64url. Without it, those routes are disabled',
+    'Token for the admin routes: at least 32 random ASCII characters. Without it, those routes are disabled',
     optionalText,
   ),
   TRACE_HEADERS: secret(
