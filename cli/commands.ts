@@ -96,15 +96,18 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     summary: 'Deploy your site, its functions and the edge to your Cloudflare account',
     args: '[folder]',
     details: 'Name the folder of a site that you have built, or let Vite build it.',
-    options: { 'dry-run': ['Build and check everything, but upload nothing'] },
-    run: async ([folder], values) =>
-      (await import('./deploy.ts')).deploy(new Project('.'), folder, values['dry-run'] === true),
+    options: {
+      'dry-run': ['Build and check everything, but upload nothing'],
+      temporary: ["Try it without an account, in a temporary one. This accepts Cloudflare's terms"],
+    },
+    run: async ([folder], { 'dry-run': isDryRun = false, temporary: isTemporary = false }) =>
+      (await import('./deploy.ts')).deploy(new Project('.'), folder, { isDryRun, isTemporary }),
   }),
   serve: command({
     summary: 'Run your site, its functions and the edge on a server of your own',
     args: '[folder]',
     details:
-      'Name the folder of a built site to serve it too. Settings and secrets come from wrangler.toml, then from\n' +
+      'Name the folder of a built site, or let Vite build it. Settings and secrets come from wrangler.toml, then from\n' +
       'settings.env in the data folder, then from the environment. workerd calls its storage and clusters experimental.',
     options: {
       listen: ['Where to accept HTTP, such as *:8080. Default: 127.0.0.1:8787', '<address>'],

@@ -4,9 +4,9 @@ import { spawnSync } from 'node:child_process'
 import { rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { CommandError } from './command-error.ts'
-import { DEV_VARS, newSecret, ownDevVars } from './dev-vars.ts'
+import { closingSetting, DEV_VARS, newSecret, ownDevVars, refuseAccidentalOpening } from './dev-vars.ts'
 import type { Project } from './project.ts'
-import { readConfig, writeWorker } from './worker-config.ts'
+import { readConfig, type Settings, writeWorker } from './worker-config.ts'
 
 /** These numbers come from https://developers.cloudflare.com/durable-objects/platform/pricing/ in December 2026. */
 const LIMITS = `
@@ -22,35 +22,67 @@ What this can cost
 
 const say = (text: string) => void process.stdout.write(`${text}\n`)
 
-/** Deploys the project. If no `folder` is given, Vite builds the site. A dry run builds and checks everything, but uploads nothing. */
-export async function deploy(project: Project, folder: string | undefined, dryRun: boolean): Promise<void> {
-  const site = folder === undefined ? await buildPage(project) : project.site(folder)
+export interface DeployOptions {
+  /** Builds the site and the Worker, but does not contact Cloudflare. */
+  readonly isDryRun: boolean
+  /** Deploys to a temporary account that wrangler creates, which needs no login. */
+  readonly isTemporary: boolean
+}
+
+/** Deploys the project. If no `folder` is given, Vite builds the site. */
+export async function deploy(
+  project: Project,
+  folder: string | undefined,
+  { isDryRun, isTemporary }: DeployOptions,
+): Promise<void> {
+  const site = folder === undefined ? await project.buildSite() : project.site(folder)
   const worker = project.hasWorker
     ? undefined
     : await writeWorker(project, project.workFolder('deploy'), site)
   const config = worker === undefined ? [] : ['--config', worker.path]
   const assets = project.hasWorker && folder !== undefined ? ['--assets', folder] : []
   const options = [...config, ...assets]
-  await warnOfInvocationLogs(project, worker?.path ?? project.wranglerConfig)
-  if (dryRun) {
+  const settings = await readConfig(project, worker?.path ?? project.wranglerConfig)
+  warnOfInvocationLogs(settings)
+
+  if (isDryRun) {
     run(project, ['deploy', ...options, '--dry-run'])
     warnOfLocalSecrets(project, [])
     if (worker === undefined) return
     const edge = (site ?? project.functions) === undefined ? '/' : '/edge/'
     return say(`\nA deploy would publish the Worker "${worker.name}", with the edge at ${edge}`)
   }
-  requireLogin(project)
-  const known = knownSecrets(project, config)
+
+  if (isTemporary) {
+    say("With --temporary, you accept Cloudflare's Terms of Service and Privacy Policy.")
+  } else {
+    requireLogin(project)
+  }
+
+  const account = isTemporary ? ['--temporary'] : []
+  const name = worker === undefined ? [] : ['--name', worker.name]
   const commandToSet = (secret: string) =>
-    `npx waypost wrangler secret put ${secret}${worker === undefined ? '' : ` --name ${worker.name}`}`
+    ['npx waypost wrangler secret put', secret, ...name, ...account].join(' ')
+
+  const known = knownSecrets(project, [...config, ...account])
+  const { vars } = settings.env?.[process.env.CLOUDFLARE_ENV ?? ''] ?? settings
+  const production = { ...vars, ...Object.fromEntries(known.map((secret) => [secret, true])) }
+  refuseAccidentalOpening(
+    project.folder,
+    production,
+    (secret) => `Nothing was deployed. Run \`${commandToSet(secret)}\`, and deploy again.`,
+  )
+
   const secrets = {
+    // The edge could generate this one, but each new isolate would then have to fetch it.
     PASS_SECRET: known.includes('PASS_SECRET') ? undefined : newSecret(),
     ADMIN_TOKEN: known.includes('ADMIN_TOKEN') ? undefined : newAdminToken(commandToSet('ADMIN_TOKEN')),
   }
-  upload(project, options, secrets)
+  upload(project, [...options, ...account], secrets)
+
   say(LIMITS)
   warnOfLocalSecrets(project, known)
-  if (!known.includes('TOKEN_SECRET'))
+  if (closingSetting(production) === undefined)
     say(
       '\nWithout the secret TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, this edge is open: everyone can join its rooms,\n' +
         `store mail and documents on it, and use up its daily budgets. To close it: ${commandToSet('TOKEN_SECRET')}\n` +
@@ -58,19 +90,8 @@ export async function deploy(project: Project, folder: string | undefined, dryRu
     )
 }
 
-async function buildPage(project: Project): Promise<string | undefined> {
-  if (!project.hasPage) return undefined
-  const { build, createBuilder } = await project.vite()
-  const options = { root: project.folder, logLevel: 'warn' }
-  const built = createBuilder?.(options, null).then((builder) => builder.buildApp()) ?? build(options)
-  await built.catch(({ message }: Error) => {
-    throw new CommandError(`Vite could not build the site, so nothing was deployed.\n${message}`)
-  })
-  return project.builtFolder('build')
-}
-
-async function warnOfInvocationLogs(project: Project, config: string | undefined): Promise<void> {
-  const { enabled, logs } = (await readConfig(project, config)).observability ?? {}
+function warnOfInvocationLogs({ observability }: Settings): void {
+  const { enabled, logs } = observability ?? {}
   if ((logs?.enabled ?? enabled) && logs?.invocation_logs !== false)
     say(
       "Warning: Cloudflare's invocation logs are on, and will record your users' access tokens and passes.\n" +
@@ -92,7 +113,7 @@ function requireLogin(project: Project): void {
   if (wrangler(project, ['whoami', '--json'], 'pipe').status === 0) return
   throw new CommandError(
     'You are not logged in to Cloudflare.',
-    'Run `npx waypost wrangler login`, or set CLOUDFLARE_API_TOKEN. You can start with a free account.',
+    'Run `npx waypost wrangler login`, or set CLOUDFLARE_API_TOKEN. You can start with a free account, or try `--temporary` without one.',
   )
 }
 

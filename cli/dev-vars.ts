@@ -5,10 +5,11 @@ import { randomBytes } from 'node:crypto'
 import { appendFileSync, chmodSync, existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseEnv } from 'node:util'
+import { CommandError } from './command-error.ts'
 
 export const DEV_VARS = '.dev.vars'
 
-/** 32 random bytes in base64url, the format that the edge expects. */
+/** 32 random bytes in base64url, which needs no quotes in a file or a shell. */
 export const newSecret = () => randomBytes(32).toString('base64url')
 
 const DEFAULTS: Readonly<Record<string, () => string>> = {
@@ -53,4 +54,33 @@ export function readDevVars(folder: string): Record<string, string> {
 export function ownDevVars(folder: string): string[] {
   const names = existsSync(join(folder, DEV_VARS)) ? Object.keys(readDevVars(folder)) : []
   return names.filter((name) => !(name in DEFAULTS))
+}
+
+/** Either of these settings makes an edge require tokens. */
+const CLOSING_SETTINGS = ['TOKEN_SECRET', 'TOKEN_JWKS_URL']
+
+/** Returns the name of the setting that closes an edge with these settings, if there is one. */
+export function closingSetting(vars: Readonly<Record<string, unknown>>): string | undefined {
+  return CLOSING_SETTINGS.find((name) => vars[name])
+}
+
+/**
+ * Throws if the application's edge is closed in development, but would be open with the settings of
+ * production. `howToSet` returns the advice for adding a setting there.
+ */
+export function refuseAccidentalOpening(
+  folder: string,
+  production: Readonly<Record<string, unknown>>,
+  howToSet: (name: string) => string,
+): void {
+  const development = existsSync(join(folder, DEV_VARS)) ? readDevVars(folder) : {}
+  const name = closingSetting(development)
+  if (name === undefined || closingSetting(production) !== undefined) {
+    return
+  }
+
+  throw new CommandError(
+    `This edge would be open to everyone, although ${name} in ${DEV_VARS} closes it in development.`,
+    `${howToSet(name)} If you want an open edge, remove ${name} from ${DEV_VARS}.`,
+  )
 }

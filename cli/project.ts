@@ -113,6 +113,22 @@ export class Project {
     return import(pathToFileURL(join(folder, 'dist', 'node', 'index.js')).href)
   }
 
+  /** Builds the site with Vite, and resolves to its folder, or to undefined if there is no page. */
+  async buildSite(): Promise<string | undefined> {
+    if (!this.hasPage) {
+      return undefined
+    }
+
+    const { build, createBuilder } = await this.vite()
+    const options = { root: this.folder, logLevel: 'warn' }
+    const built = createBuilder?.(options, null).then((builder) => builder.buildApp()) ?? build(options)
+    await built.catch(({ message }: Error) => {
+      throw new CommandError(`Vite could not build the site.\n${message}`)
+    })
+
+    return this.builtFolder('build')
+  }
+
   async builtFolder(command: 'build' | 'serve'): Promise<string> {
     const { build } = await (await this.vite()).resolveConfig({ root: this.folder }, command)
     return resolve(this.folder, build.outDir)

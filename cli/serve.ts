@@ -5,7 +5,8 @@
 // only checks the settings beforehand and supervises the shutdown. It does not restart a crashed workerd, which is the job of systemd or
 // the container runtime.
 //
-// Everything is written to the data folder, so the application's folder can be read-only:
+// Except for a site that Vite builds, everything is written to the data folder, so the
+// application's folder can be read-only:
 //
 //   settings.env   secrets and settings
 //   state/         the Durable Objects, and the cache
@@ -31,7 +32,7 @@ import { DatabaseSync } from 'node:sqlite'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseEnv } from 'node:util'
 import { CommandError } from './command-error.ts'
-import { newSecret } from './dev-vars.ts'
+import { closingSetting, newSecret, refuseAccidentalOpening } from './dev-vars.ts'
 import { removeEmptyDatabases } from './empty-databases.ts'
 import { BUILT_EDGE, startWorkerd } from './local-edge.ts'
 import { type Project, readPackageJson } from './project.ts'
@@ -65,7 +66,7 @@ const SWEEP_MS = 30_000
 
 const say = (text: string) => void process.stdout.write(`${text}\n`)
 
-/** Runs until the process is told to stop. `folder` is the built site, if it should be served too. */
+/** Runs until the process is told to stop. If no `folder` is given, Vite builds the site. */
 export async function serve(project: Project, folder: string | undefined, options: ServeOptions) {
   const { listen = '127.0.0.1:8787', proxy = '', cluster, node } = options
   if ((cluster === undefined) !== (node === undefined))
@@ -80,18 +81,23 @@ export async function serve(project: Project, folder: string | undefined, option
     )
   if (!(await builtSettings()).isProxyList(proxy))
     throw new CommandError(`"${proxy}" is not a list of IP addresses.`, 'For example: --proxy ::1,10.0.0.0/8')
-  const site = folder && project.site(folder)
   const chosen = options.data ?? project.workFolder('serve')
   const { data, lock } = lockFolder(chosen)
   const [work, state, settingsFile] = [join(data, 'worker'), join(data, 'state'), join(data, 'settings.env')]
   refuseOrphan(state)
   if (cluster === undefined) rmSync(join(state, 'cache'), { recursive: true, force: true })
 
+  const site = await siteToServe(project, folder)
   const overrides = await readOverrides(settingsFile, cluster !== undefined)
   const config = await workerdConfig(project, work, site, overrides, proxy)
   const problems: readonly string[] = (await builtSettings()).selfHostingProblems(config.vars)
   if (problems.length > 0)
     throw new CommandError(problems.join('\n'), `Correct this in ${settingsFile} or in the environment.`)
+  refuseAccidentalOpening(
+    project.folder,
+    config.vars,
+    (name) => `Set ${name} in ${settingsFile} or in the environment.`,
+  )
 
   const wrangler = pinnedWrangler(project)
   const configFile = join(work, 'workerd.json')
@@ -108,15 +114,13 @@ export async function serve(project: Project, folder: string | undefined, option
   say(
     `Waypost is running.\n${app}  edge      ${origin}/edge/\n  data      ${cluster ?? state}\n  settings  ${settingsFile}`,
   )
-  if (site === undefined && project.hasPage && !project.hasWorker)
-    say('Your site is not served. Build it and name its folder, as in `npx waypost serve dist`.')
   if (
     ['kv_namespaces', 'd1_databases', 'r2_buckets'].some(
       (key) => [(config as Vars)[key] ?? []].flat().length > 0,
     )
   )
     say('`waypost backup` does not include your KV, D1 and R2 data. See "Back up and move" in the guide.')
-  if (!config.vars.TOKEN_SECRET && !config.vars.TOKEN_JWKS_URL)
+  if (closingSetting(config.vars) === undefined)
     say(
       'Without TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, everyone who can reach this edge can use it.',
     )
@@ -127,6 +131,16 @@ export async function serve(project: Project, folder: string | undefined, option
   await workerd.stop(cluster === undefined ? DRAIN_MS : HANDOVER_MS)
   lock.close()
   say('Waypost has stopped.')
+}
+
+async function siteToServe(project: Project, folder: string | undefined): Promise<string | undefined> {
+  if (folder !== undefined) {
+    return project.site(folder)
+  }
+
+  // An application's own Worker names the folder of its files in its configuration.
+  const built = await project.buildSite()
+  return project.hasWorker ? undefined : built
 }
 
 /**
@@ -200,7 +214,7 @@ async function readOverrides(file: string, isCluster: boolean): Promise<Vars> {
   if (isCluster)
     throw new CommandError(
       `All nodes of a cluster need the same ${missing.join(' and ')}, so one node cannot create them.`,
-      "Create each once with `openssl rand -base64 32 | tr '+/' '-_' | tr -d '='`, and put it in every node's environment.",
+      "Create each once with `openssl rand -base64 32`, and put it in every node's environment.",
     )
   appendFileSync(file, `\n${missing.map((name) => `${name}=${newSecret()}\n`).join('')}`, {
     mode: 0o600,

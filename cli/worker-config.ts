@@ -11,12 +11,13 @@ import type { Project } from './project.ts'
 import { prepareSite } from './site.ts'
 
 /** The keys of a wrangler configuration that are merged with ours. Other keys replace ours. */
-interface Settings {
+export interface Settings {
   readonly name?: string
   readonly main?: string
   readonly durable_objects?: { readonly bindings: readonly object[] }
   readonly compatibility_flags?: readonly string[]
   readonly vars?: Readonly<Record<string, unknown>>
+  readonly env?: Readonly<Record<string, Settings>>
   readonly observability?: {
     readonly enabled?: boolean
     readonly logs?: { readonly enabled?: boolean; readonly invocation_logs?: boolean }
@@ -29,6 +30,9 @@ export const builtSettings = () => import(pathToFileURL(join(BUILT_EDGE, 'settin
 
 const EDGE_PATHS = ['/edge', '/edge/*']
 
+/** A disabled feature's object postpones its alarm by a week, because each alarm is billed. */
+const DORMANT_ALARM_MS = 7 * 86_400_000
+
 /**
  * Writes the Worker into `folder`, and returns its name and configuration. `site` is the folder of the built site, if there is one.
  * `settings` replaces the application's wrangler configuration.
@@ -38,14 +42,14 @@ export async function writeWorker(project: Project, folder: string, site?: strin
   const features: readonly string[] = (await builtSettings()).enabledFeatures(own.vars?.FEATURES)
   const { optional, ...whole } = edgeConfig()
   const disabled = Object.entries(optional).filter(([name]) => !features.includes(name))
-  const edge = withoutClasses(
-    whole,
-    disabled.flatMap(([, classes]) => classes),
-  )
+  const disabledClasses = disabled.flatMap(([, classes]) => classes)
+  const edge = withoutClasses(whole, disabledClasses)
+  const dormantClasses = disabledClasses.filter((name) => own.exports?.[name]?.state !== 'deleted')
+
   if (site !== undefined) prepareSite(site, join(folder, 'site'))
   writeFileSync(
     join(folder, 'worker.js'),
-    workerSource(folder, features, project.functions, site !== undefined),
+    workerSource(folder, features, project.functions, site !== undefined) + dormantSource(dormantClasses),
   )
   const first = own.assets?.run_worker_first || []
   const assets = {
@@ -64,7 +68,7 @@ export async function writeWorker(project: Project, folder: string, site?: strin
     main: 'worker.js',
     compatibility_flags: [...new Set([...edge.compatibility_flags, ...(own.compatibility_flags ?? [])])],
     vars: { ...edge.vars, ...own.vars },
-    exports: { ...edge.exports, ...own.exports },
+    exports: { ...whole.exports, ...own.exports },
     // Switching logs on must not switch on the invocation logs by accident, because they contain access tokens.
     observability: {
       ...edge.observability,
@@ -100,6 +104,32 @@ export default ${handler}
 `
 }
 
+/**
+ * Returns the source of placeholders for the classes of disabled features. Cloudflare refuses a
+ * deploy that drops a class, and we do not know which features earlier deploys had.
+ *
+ * A placeholder has no binding, so only a leftover socket or alarm can wake it. It closes its
+ * sockets, and keeps its data and its alarm for the day when the feature is enabled again.
+ */
+function dormantSource(classes: readonly string[]): string {
+  return `
+import { DurableObject } from 'cloudflare:workers'
+
+class Dormant extends DurableObject {
+  webSocketMessage(socket) {
+    this.webSocketClose(socket)
+  }
+  webSocketClose(socket) {
+    socket.close(1001, 'this feature has been disabled')
+  }
+  alarm() {
+    return this.ctx.storage.setAlarm(Date.now() + ${DORMANT_ALARM_MS})
+  }
+}
+${classes.map((name) => `export class ${name} extends Dormant {}`).join('\n')}
+`
+}
+
 /** Reads a wrangler configuration as it is written, without wrangler's defaults. */
 export async function readConfig(project: Project, config: string | undefined): Promise<Settings> {
   if (config === undefined) return {}
@@ -116,7 +146,7 @@ export async function readConfig(project: Project, config: string | undefined): 
 export async function readSettings(project: Project): Promise<Settings> {
   const { wranglerConfig: config } = project
   const settings = await readConfig(project, config)
-  // To disable a feature that was deployed, the application marks its class as deleted.
+  // To delete the data of a disabled feature, the application marks its class as deleted.
   const addsClass = Object.values(settings.exports ?? {}).some(({ state }) => state !== 'deleted')
   const key = addsClass
     ? 'exports'

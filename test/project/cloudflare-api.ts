@@ -5,20 +5,64 @@ import { createServer, type IncomingMessage } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { buffer } from 'node:stream/consumers'
 
-export interface Upload {
-  readonly account: string
-  readonly script: string
-  readonly classes: readonly string[]
+export interface Binding {
+  readonly type: string
+  readonly name: string
+  readonly text?: string
+  readonly json?: unknown
+  readonly class_name?: string
+}
+
+interface Metadata {
+  readonly main_module: string
+  readonly compatibility_date: string
+  readonly compatibility_flags: string[]
+  readonly bindings: readonly Binding[]
+  readonly exports?: Readonly<Record<string, { readonly state?: string; readonly storage?: string }>>
   readonly observability: unknown
+}
+
+export interface Upload extends Metadata {
+  readonly account: string
+  /** The main module. */
+  readonly script: string
+  readonly modules: readonly File[]
+  /** The Durable Object classes that exist after this upload. */
+  readonly classes: readonly string[]
 }
 
 type Reply =
   | { readonly result: unknown }
-  | { readonly status: number; readonly code: number; readonly message: string }
+  | { readonly status: number; readonly code: number; readonly message: string; readonly meta?: object }
+
+export const TEMPORARY_ACCOUNT = 'e'.repeat(32)
+
+/** The replies with which wrangler creates a temporary account, as far as its source shows them. */
+function provisioningReply(path: string): Reply {
+  if (path.endsWith('/challenge')) {
+    return { result: { challengeToken: 'invented', seed: 'A'.repeat(43), k: 1, g: 1 } }
+  }
+
+  const expiresAt = new Date(Date.now() + 3_600_000)
+  const account = { id: TEMPORARY_ACCOUNT, name: 'Trial', apiToken: 'invented', expiresAt }
+  return { result: { account, claim: { url: 'https://claim.example.test', expiresAt } } }
+}
+
+/** Cloudflare refuses an upload that neither declares nor deletes a class that exists. */
+function orphanRefusal(classes: readonly string[]): Reply {
+  const details = classes.map((name) => ({
+    class: name,
+    scenario: 'orphaned_provisioned_namespace',
+    message: 'The class has a namespace, but is missing from exports',
+  }))
+  return { status: 400, code: 100_402, message: 'Exports reconciliation failed', meta: { details } }
+}
 
 export class CloudflareApi implements Disposable {
   readonly uploads: Upload[] = []
   readonly secrets: Record<string, string> = {}
+  /** The paths of the static files in the last deploy. */
+  assets: readonly string[] = []
   accounts = [{ id: 'a'.repeat(32), name: 'Personal' }]
   /** Requests whose path matches this pattern are refused. */
   refused: RegExp | undefined
@@ -56,9 +100,20 @@ export class CloudflareApi implements Disposable {
     if (path.endsWith('/workers/subdomain')) return { result: { subdomain: 'ada' } }
     if (path.endsWith('/domains/changeset'))
       return { result: { added: [], removed: [], updated: [], conflicting: [] } }
+    if (path.startsWith('/provisioning/')) return provisioningReply(path)
+    if (path.endsWith('/assets-upload-session')) {
+      this.assets = Object.keys(JSON.parse(body.toString()).manifest)
+      // An empty list of buckets says that we have all of these files already.
+      return { result: { jwt: 'e30.e30.invented', buckets: [] } }
+    }
     if (request.method === 'PUT' && /\/scripts\/[^/]+$/.test(path)) {
       const headers = { 'Content-Type': request.headers['content-type'] ?? '' }
       return this.#store(path.split('/')[2] ?? '', await new Response(body, { headers }).formData())
+    }
+    if (request.method === 'PUT' && path.endsWith('/secrets') && this.uploads.length > 0) {
+      const { name, text } = JSON.parse(body.toString())
+      this.secrets[name] = text
+      return { result: { name } }
     }
     if (this.uploads.length === 0) return { status: 404, code: 10_007, message: 'This Worker does not exist' }
     if (path.endsWith('/secrets')) return { result: Object.keys(this.secrets).map((name) => ({ name })) }
@@ -68,10 +123,20 @@ export class CloudflareApi implements Disposable {
   }
 
   async #store(account: string, form: FormData): Promise<Reply> {
-    const { bindings, exports, observability, main_module: main } = JSON.parse(form.get('metadata') as string)
-    for (const { type, name, text } of bindings) if (type === 'secret_text') this.secrets[name] = text
-    const script = await (form.get(main) as File).text()
-    this.uploads.push({ account, script, classes: Object.keys(exports), observability })
+    const metadata: Metadata = JSON.parse(form.get('metadata') as string)
+    const { bindings, exports = {} } = metadata
+
+    const orphans = this.uploads.at(-1)?.classes.filter((name) => !(name in exports)) ?? []
+    if (orphans.length > 0) {
+      return orphanRefusal(orphans)
+    }
+
+    for (const { type, name, text = '' } of bindings) if (type === 'secret_text') this.secrets[name] = text
+    const script = await (form.get(metadata.main_module) as File).text()
+    const modules = [...form.values()].filter((part) => typeof part !== 'string')
+    const classes = Object.keys(exports).filter((name) => exports[name]?.state !== 'deleted')
+    this.uploads.push({ ...metadata, account, script, modules, classes })
+
     return { result: { id: 'app', etag: 'etag', deployment_id: 'c'.repeat(32), startup_time_ms: 1 } }
   }
 }

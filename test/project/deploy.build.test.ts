@@ -2,11 +2,14 @@
 
 // @module-tag slow
 
-import { rmSync } from 'node:fs'
+import { execFile } from 'node:child_process'
+import { readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
+import { promisify } from 'node:util'
 import { expect, it, onTestFinished } from 'vitest'
+import { root } from '../../scripts/paths.ts'
 import { ExampleApp } from '../examples/example-app.ts'
-import { CloudflareApi, type Upload } from './cloudflare-api.ts'
+import { CloudflareApi, TEMPORARY_ACCOUNT, type Upload } from './cloudflare-api.ts'
 import { readJson } from './repository-files.ts'
 
 /** For each optional feature, a string from its code that survives minification. */
@@ -29,7 +32,7 @@ async function setUp(api: CloudflareApi) {
   onTestFinished(() => app.remove())
   rmSync(join(app.folder, 'index.html'))
   const variables = await api.listen()
-  return { app, deploy: (more = {}) => app.runWith({ ...variables, ...more }, 'deploy') }
+  return { app, variables, deploy: (more = {}) => app.runWith({ ...variables, ...more }, 'deploy') }
 }
 
 it('prints the admin token even if the deploy fails after the upload, and keeps the secrets on the next deploy', async () => {
@@ -55,8 +58,9 @@ it('prints the admin token even if the deploy fails after the upload, and keeps 
 
   const [plain, full] = api.uploads as [Upload, Upload]
   expect(featuresIn(plain)).toEqual([])
-  expect(plain.classes).toEqual(Object.keys(readJson('dist/edge/wrangler.json').exports))
-  expect(plain.classes.length).toBeLessThanOrEqual(7)
+  const boundClasses = plain.bindings.flatMap(({ class_name: name }) => name ?? [])
+  expect(boundClasses).toEqual(Object.keys(readJson('dist/edge/wrangler.json').exports))
+  expect(boundClasses.length).toBeLessThanOrEqual(7)
   expect(featuresIn(full)).toEqual(Object.keys(TRACES))
   expect(full.classes).toEqual(Object.keys(readJson('dist/edge/all-features.json').exports))
   for (const { observability } of api.uploads)
@@ -85,4 +89,60 @@ it('requires `account_id` if the user has two accounts, and creates no admin tok
   expect(output).toContain('npx waypost wrangler secret put ADMIN_TOKEN --name chat')
   expect(Object.keys(api.secrets)).toEqual(['PASS_SECRET'])
   expect(api.uploads.map((upload) => [upload.account, featuresIn(upload)])).toEqual([[work.id, ['peerjs']]])
+})
+
+it('keeps the class of a feature that is switched off, unless it is marked as deleted', async () => {
+  using api = new CloudflareApi()
+  const { app, variables, deploy } = await setUp(api)
+  app.write('wrangler.toml', '[vars]\nFEATURES = "peerjs,tracker"\n')
+  expect(await deploy()).toMatchObject({ ok: true })
+
+  app.write('wrangler.toml', '[exports.Tracker]\ntype = "durable-object"\nstate = "deleted"\n')
+  const { ok, output } = await deploy()
+  expect(ok, output).toBe(true)
+
+  const [before, after] = api.uploads as [Upload, Upload]
+  expect(featuresIn(after)).toEqual([])
+  expect(after.classes).toEqual(before.classes.filter((name) => name !== 'Tracker'))
+  expect(after.script.match(/ as (PeerjsShard|Tracker)\b/g)).toEqual([' as PeerjsShard'])
+
+  // The stand-in does refuse the same Worker without that class.
+  const path = '.waypost/deploy/wrangler.json'
+  const config = JSON.parse(readFileSync(join(app.folder, path), 'utf8'))
+  app.write(path, JSON.stringify({ ...config, exports: { ...config.exports, PeerjsShard: undefined } }))
+  const refused = await app.runWith(variables, 'wrangler', 'deploy', '--config', path)
+  expect(refused.output).toContain("[orphaned_provisioned_namespace] class 'PeerjsShard'")
+})
+
+it('deploys an app that is closed in development only once the Worker has a TOKEN_SECRET', async () => {
+  using api = new CloudflareApi()
+  const { app, variables, deploy } = await setUp(api)
+  app.write('.dev.vars', 'TOKEN_SECRET=local\n')
+  const command = 'wrangler secret put TOKEN_SECRET --name chat'
+
+  expect(await deploy()).toEqual({ ok: false, output: expect.stringContaining(command) })
+  expect(api.uploads).toEqual([])
+
+  // The advice must work although the Worker does not exist yet.
+  const env = { ...variables, PATH: process.env.PATH, HOME: app.folder }
+  const args = [join(root, 'dist/cli/index.js'), ...command.split(' ')]
+  const setting = promisify(execFile)(process.execPath, args, { cwd: app.folder, env })
+  setting.child.stdin?.end('deployed')
+  await setting
+
+  const { ok, output } = await deploy()
+  expect(ok, output).toBe(true)
+  expect(output).not.toContain('this edge is open')
+})
+
+it('deploys without a login to a temporary account', async () => {
+  using api = new CloudflareApi()
+  const { app, variables } = await setUp(api)
+
+  const loggedOut = { ...variables, CLOUDFLARE_API_TOKEN: undefined }
+  const { ok, output } = await app.runWith(loggedOut, 'deploy', '--temporary')
+
+  expect(ok, output).toBe(true)
+  expect(output).toContain('https://claim.example.test')
+  expect(api.uploads.map(({ account }) => account)).toEqual([TEMPORARY_ACCOUNT])
 })

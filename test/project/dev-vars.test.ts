@@ -4,8 +4,8 @@ import { chmodSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync }
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
-import { DEV_VARS, ensureDevVars } from '../../cli/dev-vars.ts'
-import { parseSecret, requiredSecret } from '../../protocol/core/admission/keys.ts'
+import { DEV_VARS, ensureDevVars, refuseAccidentalOpening } from '../../cli/dev-vars.ts'
+import { parseSecret } from '../../protocol/core/admission/keys.ts'
 import { problemsIn } from '../../protocol/core/edge/settings/setting-types.ts'
 import { SETTINGS } from '../../scripts/wrangler-vars.ts'
 import { read } from './repository-files.ts'
@@ -25,7 +25,7 @@ afterEach(() => rmSync(folder, { recursive: true, force: true }))
 
 it('creates the settings file with a valid secret', () => {
   expect(ensureDevVars(folder)).toBe(true)
-  expect(secretIn(text())).toHaveLength(32)
+  expect(secretIn(text())).toHaveLength(43)
   expectPrivate()
 })
 
@@ -41,7 +41,7 @@ it('adds settings to an existing file without changing its lines', () => {
   chmodSync(path(), 0o644)
   expect(ensureDevVars(folder)).toBe(true)
   expect(text().startsWith('# PASS_SECRET=no\nOTHER=1\n')).toBe(true)
-  expect(secretIn(text())).toHaveLength(32)
+  expect(secretIn(text())).toHaveLength(43)
   expectPrivate()
 })
 
@@ -64,9 +64,20 @@ it('generates settings that the edge accepts', () => {
 it('writes the settings to a file that git ignores', () =>
   expect(read('.gitignore')).toMatch(/^\.dev\.vars/m))
 
-it('is named in the error about a missing secret, because `wrangler secret put` does not help under `vite dev`', () => {
-  expect(() => requiredSecret('PASS_SECRET', undefined)).toThrow(DEV_VARS)
-})
+it.each(['TOKEN_SECRET', 'TOKEN_JWKS_URL'])(
+  'refuses an open edge in production if %s closes it in development',
+  (name) => {
+    const checking = (production: Record<string, string>) => () =>
+      refuseAccidentalOpening(folder, production, () => '')
+    expect(checking({})).not.toThrow()
+
+    writeFileSync(path(), `${name}=local\n`)
+    expect(checking({})).toThrow(`although ${name} in .dev.vars`)
+    expect(checking({ [name]: '' })).toThrow('open to everyone')
+    expect(checking({ TOKEN_SECRET: 'deployed' })).not.toThrow()
+    expect(checking({ TOKEN_JWKS_URL: 'deployed' })).not.toThrow()
+  },
+)
 
 it.each([
   [undefined, '.dev.vars\n'],

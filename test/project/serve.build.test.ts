@@ -13,6 +13,7 @@ import {
   mkdirSync,
   openSync,
   readFileSync,
+  rmSync,
   statSync,
   symlinkSync,
 } from 'node:fs'
@@ -37,6 +38,8 @@ import { startBucket } from '../support/seaweed.ts'
 import { ServedEdge } from '../support/served-edge.ts'
 
 const app = new ExampleApp('chat')
+// Without a page, `serve` has nothing to build.
+rmSync(join(app.folder, 'index.html'))
 mkdirSync(join(app.folder, 'site'))
 app.write('site/index.html', '<h1>Hello</h1>')
 app.write(
@@ -261,6 +264,20 @@ it.each([
     ok: false,
     output: expect.stringContaining(message),
   })
+})
+
+it('builds the site, and starts an app that is closed in development only with a TOKEN_SECRET', async () => {
+  const closed = new ExampleApp('chat')
+  onTestFinished(() => closed.remove())
+  closed.write('.dev.vars', `TOKEN_SECRET=${TEST_SECRET}\n`)
+
+  expect(await closed.runWith({}, 'serve', '--listen', '127.0.0.1:0')).toEqual({
+    ok: false,
+    output: expect.stringContaining('would be open to everyone'),
+  })
+
+  await using edge = await serve([], { TOKEN_SECRET: TEST_SECRET }, closed)
+  expect(await (await fetch(edge.origin)).text()).toMatch(/src="\/assets\/.*\.js"/)
 })
 
 /** Returns a code block in this language on a page of the documentation. */
