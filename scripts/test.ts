@@ -68,7 +68,7 @@ const steps: Record<string, () => boolean> = {
   types: () => run('node', ['scripts/typecheck.ts']),
   tests: runTests,
 }
-if (!isQuick) steps.deploy = () => run('npm', ['run', 'deploy', '--', '--dry-run'])
+if (!isQuick) steps.deploy = () => run('npm', ['exec', '--', 'wrangler', 'deploy', '--dry-run'])
 
 mkdirSync(dist, { recursive: true })
 rmSync(report, { force: true })

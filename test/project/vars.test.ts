@@ -64,10 +64,8 @@ describe('the vars of a configuration file', () => {
     expect(problemsInVars({ TRACE_COLLECTOR: 'https://me:word@collector.example' })).toHaveLength(1)
   })
 
-  it('stops `npm run deploy` if a setting is invalid', { tags: ['slow'] }, () => {
-    expect((JSON.parse(read('package.json')) as { scripts: { deploy: string } }).scripts.deploy).toMatch(
-      /^node scripts\/check-settings.ts && /,
-    )
+  it('stops `wrangler deploy` if a setting is invalid', { tags: ['slow'] }, () => {
+    expect(read('wrangler.toml')).toContain('command = "npm run --silent check:settings && ')
     const folder = mkdtempSync(join(tmpdir(), 'waypost-toml-'))
     try {
       const wrong = join(folder, 'wrangler.toml')
