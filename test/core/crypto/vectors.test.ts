@@ -102,6 +102,6 @@ describe('public test vectors', needs('the public test vectors'), () => {
   })
 
   it('the folder of test vectors has a README', async () => {
-    expect(await pureHash.sha256(readFileSync(join(folder, 'README.md')))).toHaveLength(32)
+    expect(await pureHash.sha256(readFileSync(join(VECTORS_FOLDER, 'README.md')))).toHaveLength(32)
   })
 })
