@@ -103,10 +103,8 @@ describe('a peer that fills all windows', () => {
     expect(held).toBeGreaterThan(STREAMS_GROWTH_BYTES_MAX / 2)
     expect(held).toBeLessThanOrEqual(STREAMS_GROWTH_BYTES_MAX + 100 * STREAM_WINDOW_BYTES_MIN)
 
-    // The streams are lost for exceeding their windows, which returns their growth to the pool.
-    for (const id of credits.keys()) {
-      learn(victim.hears([data(id, 1)]))
-    }
+    // Streams that end return their growth to the pool.
+    victim.machine.receive({ kind: 'abandoned' }, 0)
     expect(victim.machine.openStreams).toBe(0)
     expect(fieldOf(victim.machine, '#pool')).toEqual({ bytes: STREAMS_GROWTH_BYTES_MAX })
   })

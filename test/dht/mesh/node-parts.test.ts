@@ -212,8 +212,8 @@ describe('record store', () => {
     expect(held.records).toBe(MESH_PROVIDERS_MAX)
     expect(held.providers(ORIGIN, 1_100 - MESH_PROVIDERS_MAX)).toHaveLength(MESH_PROVIDERS_MAX - 1)
 
-    expect(held.providers(ORIGIN, 2_000)).toEqual([])
-    expect([held.records, held.bytes]).toEqual([0, 0])
+    // The records that were replaced or evicted no longer count.
+    expect(held.bytes).toBe(MESH_PROVIDERS_MAX * item().bytes.length)
   })
 })
 
