@@ -115,7 +115,7 @@ async function startEdge(): Promise<void> {
     const { exitCode, signalCode } = workerd.child
     // A terminal sends Ctrl-C to workerd too, which may end before our own handler has run.
     if (signalCode === 'SIGINT') {
-      process.exit(0)
+      exit()
     }
     if (running === workerd) {
       fail(`The local edge ended unexpectedly (${signalCode ?? `exit code ${exitCode}`})`)
@@ -200,8 +200,8 @@ function watchSources(onChange: () => void): readonly FSWatcher[] {
   ]
 }
 
-async function exit(): Promise<void> {
-  await stopEdge()
+/** The launcher kills workerd when this process exits, even in the middle of a start. */
+function exit(): never {
   process.exit(0)
 }
 
