@@ -121,6 +121,35 @@ it("fails with Cloudflare's errors from the moment that a daily limit is reached
   expect(await get(edge, 'read')).toBe('3')
 })
 
+it('enforces the fixed limits that only Cloudflare has', async () => {
+  await using edge = await startFixture()
+  const limits = [
+    { route: 'subrequests', allowed: 50, refused: 51, error: 'Too many subrequests' },
+    { route: 'blob', allowed: 2_000_000, refused: 2_000_001, error: 'SQLITE_TOOBIG' },
+    { route: 'view', allowed: 1_999_000, refused: 2_000_000, error: 'SQLITE_TOOBIG' },
+    { route: 'pbkdf2', allowed: 100_000, refused: 100_001, error: 'Pbkdf2 failed' },
+  ]
+
+  for (const { route, allowed, refused, error } of limits) {
+    expect(await get(edge, `${route}?${refused}`), route).toContain(error)
+    expect(await get(edge, `${route}?${allowed}`), route).toBe('done')
+  }
+  expect(await get(edge, 'address')).toBe('error code: 1003')
+})
+
+it('refuses variables that are too large or too many, and keeps the previous deployment', async () => {
+  const large = { WORD: 'x'.repeat(5_121) }
+  await expect(startFixture({ vars: large })).rejects.toThrow('WORD has 5121 bytes')
+
+  await using edge = await startFixture({ vars: { WORD: 'old' } })
+  const many = Object.fromEntries(Array.from({ length: 64 }, (_, index) => [`VAR_${index}`, index]))
+  await expect(edge.deploy({ vars: many })).rejects.toThrow('allows 64 variables')
+  await expect(edge.deploy({ vars: large })).rejects.toThrow('WORD has 5121 bytes')
+
+  const { roundTrip } = await openSocket(edge)
+  expect(await roundTrip('a')).toBe('old 1')
+})
+
 it('forwards tail events, redacted as in production', async () => {
   const events: unknown[] = []
   await using edge = await startFixture({ onTail: (event) => events.push(event) })

@@ -49,16 +49,54 @@ export class Notes extends DurableObject<Env> {
 
   hello(): void {}
 
+  storeBlob(bytes: number): void {
+    this.ctx.storage.sql.exec('CREATE TABLE IF NOT EXISTS notes (text)')
+    this.ctx.storage.sql.exec('INSERT INTO notes VALUES (?)', new Uint8Array(bytes))
+  }
+
+  storeView(bytes: number): void {
+    this.ctx.storage.kv.put('note', { start: new Uint8Array(bytes).subarray(0, 1) })
+  }
+
   async forward(): Promise<void> {
     await this.env.NOTES.getByName('other').hello()
     this.ctx.waitUntil(this.env.NOTES.getByName('background').hello())
   }
 }
 
+/** Operations that Cloudflare limits. `/blob?5` runs the first one with the amount 5. */
+const LIMITED: Readonly<Record<string, (amount: number, env: Env) => Promise<unknown>>> = {
+  blob: (bytes, env) => env.NOTES.getByName('notes').storeBlob(bytes),
+  view: (bytes, env) => env.NOTES.getByName('notes').storeView(bytes),
+
+  async subrequests(count) {
+    const url = 'https://example.com/'
+    const named = await caches.open('named')
+    for (let made = 0; made < count - 2; made++) {
+      await named.match(url)
+    }
+    await caches.default.match(url)
+    await fetch('data:,')
+  },
+
+  async pbkdf2(iterations) {
+    const salt = new Uint8Array(16)
+    const key = await crypto.subtle.importKey('raw', salt, 'PBKDF2', false, ['deriveBits'])
+    await crypto.subtle.deriveBits({ name: 'PBKDF2', hash: 'SHA-256', salt, iterations }, key, 256)
+  },
+}
+
 let requests = 0
 
 async function answer(request: Request, env: Env, route: string): Promise<unknown> {
+  const limited = LIMITED[route]
+  if (limited !== undefined) {
+    await limited(Number(new URL(request.url).search.slice(1)), env)
+    return 'done'
+  }
+
   const notes = env.NOTES.getByName('notes')
+  if (route === 'address') return (await fetch('http://127.0.0.2/')).text()
   if (route === 'count') return ++requests
   if (route === 'who') return `${request.headers.get('CF-Connecting-IP')} ${request.cf?.country}`
   if (route !== 'chain') return notes[route as 'write' | 'read' | 'remind' | 'linger']()

@@ -12,6 +12,8 @@ export interface Invocation {
   readonly calls: string[]
   /** The longest chain of consecutive object calls that has finished so far. */
   chain: readonly string[]
+  objectCalls: number
+  /** Calls of `fetch()` and of the Cache API. */
   subrequests: number
 }
 
@@ -19,7 +21,7 @@ export const invocations = new AsyncLocalStorage<Invocation>()
 export const ledger = new Ledger()
 
 export function newInvocation(label: string, object?: ObjectRecord, calls: string[] = []): Invocation {
-  return { label, ...(object && { object }), calls, chain: [], subrequests: 0 }
+  return { label, ...(object && { object }), calls, chain: [], objectCalls: 0, subrequests: 0 }
 }
 
 export function count(counter: Counter, label: string, amount = 1): void {
@@ -93,3 +95,18 @@ WebSocket.prototype.accept = function (...options) {
   if (release !== undefined)
     for (const end of ['close', 'error'] as const) this.addEventListener(end, release)
 }
+
+// workerd pulls a response's body outside the async context of its request. Without this, the work
+// of a long stream would escape the limits of its invocation.
+const AttributedStream = new Proxy(ReadableStream, {
+  construct(Stream, args, newTarget) {
+    const source: { pull?: (controller: unknown) => unknown } | undefined = args[0]
+    const invocation = invocations.getStore()
+    if (source?.pull !== undefined && invocation !== undefined) {
+      const pull = source.pull.bind(source)
+      source.pull = (controller) => invocations.run(invocation, () => pull(controller))
+    }
+    return Reflect.construct(Stream, args, newTarget)
+  },
+})
+Object.assign(globalThis, { ReadableStream: AttributedStream })

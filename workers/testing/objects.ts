@@ -14,10 +14,11 @@ import {
   ObjectRecord,
 } from './accounting.ts'
 import { clock, system } from './clock.ts'
+import { limitStorage } from './limits.ts'
 import { intercept, meterStorage } from './storage.ts'
 
 /** Maximum number of Durable Object calls per invocation. */
-const SUBREQUESTS_MAX = { free: 1_000, paid: 10_000 }
+const OBJECT_CALLS_MAX = { free: 1_000, paid: 10_000 }
 const CALL_HEADER = 'waypost-test-call'
 
 export type Namespaces = Readonly<Record<string, DurableObjectNamespace<ObjectHost>>>
@@ -64,7 +65,7 @@ async function callObject(
   { latencyMs, plan }: PlatformOptions,
 ): Promise<unknown> {
   const caller = invocations.getStore() ?? newInvocation('unknown')
-  if (++caller.subrequests > SUBREQUESTS_MAX[plan])
+  if (++caller.objectCalls > OBJECT_CALLS_MAX[plan])
     throw new Error('Too many API requests by single worker invocation.')
   checkLimits('objectRequests', 'objectGbSeconds')
   // The first argument of a ServiceObject's `run` is the name of the service method to call.
@@ -116,6 +117,7 @@ export class ObjectHost extends DurableObject {
     object.stopped()
     object.version = version
     count('wakeUps', object.label)
+    limitStorage(ctx.storage)
     meterStorage(ctx.storage, object)
     watchContext(ctx, object)
     this.#object = object

@@ -18,6 +18,7 @@ import {
 import { FREE_PLAN, type Meters, type Usage } from '../../protocol/testing/ledger.ts'
 import { count, invocations, ledger, newInvocation, type ObjectRecord } from './accounting.ts'
 import { clock, system } from './clock.ts'
+import { checkVariables, limitGlobals } from './limits.ts'
 import {
   callsInProgress,
   meteredNamespaces,
@@ -52,7 +53,7 @@ export class Platform implements Controls, Housekeeping {
   readonly #load: () => EdgeModule
   readonly #options: PlatformOptions
   readonly #namespaces: Namespaces
-  readonly #vars: Map<string, string | number>
+  #vars: Map<string, string | number>
   #workerIsolates: (Isolate | undefined)[] = []
   #objectIsolate: Isolate | undefined
   /** The time at which each deployment was replaced. The array's length is the current version number. */
@@ -69,6 +70,9 @@ export class Platform implements Controls, Housekeeping {
     this.#randomIsolate = seeded(options.seed)
     this.#randomEviction = seeded(options.seed)
     ledger.limits = options.plan === 'free' ? FREE_PLAN : {}
+
+    checkVariables(this.#vars, options.plan)
+    limitGlobals(options.plan)
   }
 
   /** Returns the class that workerd runs for a binding. */
@@ -145,9 +149,14 @@ export class Platform implements Controls, Housekeeping {
 
   async deploy({ vars = {}, deferred }: Parameters<Controls['deploy']>[0] = {}): Promise<void> {
     await settle()
+
+    const changed = new Map(this.#vars)
     for (const [name, value] of Object.entries(vars))
-      if (value === null) this.#vars.delete(name)
-      else this.#vars.set(name, value)
+      if (value === null) changed.delete(name)
+      else changed.set(name, value)
+    checkVariables(changed, this.#options.plan)
+
+    this.#vars = changed
     this.#replacedAtMs.push(Date.now())
     if (!deferred) this.#replacedAtMs.fill(Date.now() - UPDATE_DELAY_MS)
     this.#workerIsolates = []
@@ -174,7 +183,11 @@ export class Platform implements Controls, Housekeeping {
 
   async #control(request: Request): Promise<Response> {
     const [method, ...args] = await request.json<[keyof Controls | keyof Housekeeping, ...unknown[]]>()
-    return Response.json({ result: await Reflect.apply(this[method], this, args) })
+    try {
+      return Response.json({ result: await Reflect.apply(this[method], this, args) })
+    } catch (error) {
+      return new Response(String(error), { status: 500 })
+    }
   }
 
   #newIsolate(): Isolate {
