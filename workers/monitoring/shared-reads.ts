@@ -18,11 +18,18 @@ import { reportPeriodMs } from './isolate-report.ts'
 export const SHARED_FOR_MS = 15_000
 /** Maximum number of responses that an isolate caches. The oldest is evicted first. */
 const ANSWERS_MAX = 64
+/**
+ * How many of one request's loads may use the Cache API. Each makes up to two calls, and the Free
+ * plan allows a request 50, including those of `fetch()`. Only an event stream gets this far. Its
+ * later loads are still shared within the isolate.
+ */
+const CACHED_LOADS_MAX = 20
 
 export const WHO_SEES = `Callers with the ADMIN_TOKEN see everything. If NETWORK_VIEW is \`open\`, others see everything except user ids.
 Otherwise they see only totals, and on a closed edge nothing, and a request with a wrong token is refused.`
 
 const answers = new SharedLoads<unknown>('the metrics service', ANSWERS_MAX)
+const loadsByRequest = new WeakMap<EdgeContext, number>()
 
 /** Returns true if the caller may see individual peers, false if it may see only totals, or a refusal. */
 export async function maySeePeers(c: EdgeContext): Promise<boolean | Response> {
@@ -59,6 +66,12 @@ export async function shared<T>(c: EdgeContext, key: string, load: () => Promise
 }
 
 async function loadThroughCache(c: EdgeContext, key: string, maxAgeMs: number, load: () => Promise<unknown>) {
+  const loads = (loadsByRequest.get(c) ?? 0) + 1
+  loadsByRequest.set(c, loads)
+  if (loads > CACHED_LOADS_MAX) {
+    return { atMs: Date.now(), value: await load() }
+  }
+
   const url = new URL(`/network/shared/${encodeURIComponent(key)}`, c.req.url)
   // These answers contain user ids, so they stay out of the default cache, from which the zone also serves its visitors.
   const cache = await caches.open('waypost-network')
