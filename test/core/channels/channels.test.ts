@@ -92,7 +92,7 @@ describe('the quota of messages that wait for a listener', () => {
     const capacity = room.fill(bob)
 
     const validate = () => ({ issues: [{ message: 'nothing is valid' }] })
-    room.channels.open('chat', { schema: { '~standard': { version: 1, vendor: 'test', validate } } })
+    room.channels.open('chat', { schema: { '~standard': { validate } } })
     expect(await room.drain()).toBe(0)
 
     expect(room.fill(bob, () => 'other')).toBe(capacity)
