@@ -79,8 +79,7 @@ class TokenForm {
   #signIn(): void {
     const token = this.#input.value.trim()
     // `fetch` would throw on other characters in a header.
-    if (!/^[\x21-\x7e]+$/.test(token))
-      return this.reject('A token consists of ASCII characters without spaces.')
+    if (!/^[\x20-\x7e]+$/.test(token)) return this.reject('A token consists of ASCII characters.')
     this.#input.value = ''
     adminToken.set(token, this.#remember.checked)
     this.#status.focus()
@@ -91,6 +90,34 @@ class TokenForm {
     this.#input.focus()
     announce('Signed out')
   }
+}
+
+/** Takes the place of the token form on an edge that has no admin token. */
+function closedPanel(): HTMLElement {
+  const code = (text: string) => make('code', {}, text)
+  const steps = make(
+    'ol',
+    { class: 'admin-steps' },
+    make(
+      'li',
+      {},
+      'Create a token of at least 32 characters, and save it: ',
+      code('openssl rand -base64 32'),
+    ),
+    make(
+      'li',
+      {},
+      'Give it to your Worker: ',
+      code('npx wrangler secret put ADMIN_TOKEN --name YOUR_WORKER'),
+    ),
+    make('li', {}, 'Reload this page, and sign in with the token.'),
+  )
+
+  return panel(
+    { id: 'admin-closed', title: 'Administration is closed' },
+    make('p', {}, 'This edge has no admin token, so nobody can sign in. To open administration:'),
+    steps,
+  )
 }
 
 const AUDIT_ROWS_MAX = 100
@@ -117,6 +144,14 @@ export function open(container: HTMLElement): Page {
   adminToken.onChange(load)
   let network: string | undefined
   let loading = new AbortController()
+
+  // If this request fails, the form stays, and signing in reports the cause.
+  void requestJson<{ admin?: true }>('v1/bootstrap').then((result) => {
+    if ('value' in result && !result.value.admin) {
+      networkForm.element.remove()
+      container.replaceChildren(head, closedPanel())
+    }
+  })
 
   async function load(): Promise<void> {
     loading.abort()

@@ -57,7 +57,7 @@ export async function requestJson<T>(path: string, options: RequestOptions = {})
 const MESSAGES = new Map([
   ['admin-missing', 'This requires the admin token. Enter it on the Administration page.'],
   ['admin-wrong', 'The admin token is wrong. Check that you copied all of it.'],
-  ['admin-off', 'Administration is disabled, because this edge has no ADMIN_TOKEN.'],
+  ['admin-off', 'This edge has no admin token. The Administration page explains how to set one.'],
   ['no-such-listing', 'This peer is not on the blacklist.'],
   ['over-quota', 'The blacklist is full. Remove an entry first.'],
   ['no-such-peer', 'This peer is not in this network.'],

@@ -100,6 +100,16 @@ describe('network page', () => {
     await tab.shows('.graph-summary', /^\d+ peers? in/)
   })
 
+  it('explains how to open administration, if the edge has no admin token', async () => {
+    const closed = await startEdgeWithDashboard()
+    onTestFinished(() => closed.stop())
+
+    const tab = await open('#admin', closed.url)
+
+    await tab.page.getByText('npx wrangler secret put ADMIN_TOKEN').waitFor()
+    expect(await tab.find('#admin-token').count()).toBe(0)
+  })
+
   it('shows user ids only to administrators, even if the network view is open', async () => {
     const TOKEN_SECRET = 'T'.repeat(43)
     const closed = await startEdgeWithDashboard({ ...VARS, TOKEN_SECRET })

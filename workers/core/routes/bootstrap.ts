@@ -49,6 +49,7 @@ const FIELDS = {
     s.list(IceServer),
   ),
   turn: s.optional(s.described('Present if GET /v1/turn returns additional ICE servers', s.only(true))),
+  admin: s.optional(s.described('Present if the edge has an ADMIN_TOKEN', s.only(true))),
   paths: s.object({
     centsMax: s.described('The highest cost of a path that links will choose, in cents per GB', s.decimal),
     turnCents: s.described('The cost of TURN traffic, in cents per GB', s.decimal),
@@ -87,7 +88,7 @@ export function bootstrapRoute(features: readonly EdgeFeature[]): Route {
 }
 
 async function bootstrap(c: EdgeContext): Promise<Response> {
-  const { ICE_SERVERS, EDGES } = c.get('settings')
+  const { ICE_SERVERS, EDGES, ADMIN_TOKEN } = c.get('settings')
   const region = regionOf(c.req.raw)
   const parts = c.get('features').map((feature) => feature.bootstrap?.answer(c))
   const wire = { messageBytesMax: MESSAGE_BYTES_MAX, metadataBytesMax: METADATA_BYTES_MAX }
@@ -99,6 +100,7 @@ async function bootstrap(c: EdgeContext): Promise<Response> {
     iceServers: stunOnly(ICE_SERVERS),
     relays: relaysFor(new URL(c.req.url).origin, EDGES, region === '' ? undefined : region),
     ...(hasTurn(c.get('settings')) && { turn: true }),
+    ...(ADMIN_TOKEN !== undefined && { admin: true }),
     paths: await pathInfo(c),
     ...(await passChallenge(c)),
     limits: bootstrapLimits(roomConfig(c.env), wire),
