@@ -118,16 +118,7 @@ export async function serve(project: Project, folder: string | undefined, option
   say(
     `Waypost is running.\n${app}  edge      ${origin}/edge/\n  data      ${cluster ?? state}\n  settings  ${settingsFile}`,
   )
-  if (
-    ['kv_namespaces', 'd1_databases', 'r2_buckets'].some(
-      (key) => [(config as Vars)[key] ?? []].flat().length > 0,
-    )
-  )
-    say('`waypost backup` does not include your KV, D1 and R2 data. See "Back up and move" in the guide.')
-  if (closingSetting(config.vars) === undefined)
-    say(
-      'Without TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, everyone who can reach this edge can use it.',
-    )
+  printWarnings(config)
 
   if (cluster === undefined && process.platform === 'linux') void sweep(state, workerd.child)
   if (!(await Promise.race([stopped, workerd.ended])))
@@ -135,6 +126,17 @@ export async function serve(project: Project, folder: string | undefined, option
   await workerd.stop(cluster === undefined ? DRAIN_MS : HANDOVER_MS)
   lock.close()
   say('Waypost has stopped.')
+}
+
+function printWarnings(config: { readonly vars: Vars }): void {
+  const hasBindings = (key: string) => [(config as Vars)[key] ?? []].flat().length > 0
+  if (['kv_namespaces', 'd1_databases', 'r2_buckets'].some(hasBindings)) {
+    say('`waypost backup` does not include your KV, D1 and R2 data. See "Back up and move" in the guide.')
+  }
+
+  if (closingSetting(config.vars) === undefined) {
+    say('Without TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, everyone who can reach this edge can use it.')
+  }
 }
 
 async function siteToServe(project: Project, folder: string | undefined): Promise<string | undefined> {

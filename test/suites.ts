@@ -61,7 +61,6 @@ const STANDARD = [
   'topics/{relay.edge,topics.client}',
 
   // What only a browser can show.
-  'project/readme.browser',
   'core/webrtc/connection.browser',
 ]
 
@@ -71,7 +70,7 @@ const INTEGRATION = [
   'project/test-runner.client',
 
   // The way from a clone or the package to a running app.
-  'project/wrangler-deploy.client',
+  'project/{start.faults,wrangler-deploy.client}',
   'project/{deploy,package}.build',
   'project/releases/*.client',
 
@@ -98,6 +97,7 @@ const INTEGRATION = [
   'dashboard/dashboard.browser',
   'documents/documents.browser',
   'media/calls.browser',
+  'project/readme.browser',
   'react/react.browser',
 ]
 

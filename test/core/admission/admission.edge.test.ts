@@ -104,7 +104,8 @@ describe('admission to a room', () => {
     const another = PASS_SUBPROTOCOL_PREFIX + (await passFor(newPeer()))
     await expectRefused([version, hello, another, pass], 'pass-malformed')
     await expectRefused([version, hello, pass, another], 'pass-malformed')
-    for (const none of ['', 'A', 'A'.repeat(84), `${pass}A`, pass.slice(0, -1)])
+    const text = pass.slice(PASS_SUBPROTOCOL_PREFIX.length)
+    for (const none of ['', 'A', 'A'.repeat(84), `${text}A`, text.slice(0, -1)])
       await expectRefused([version, hello, PASS_SUBPROTOCOL_PREFIX + none], 'pass-malformed')
   })
 
